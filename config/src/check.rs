@@ -59,19 +59,19 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
         return;
     }
     let Behaviour { heartbeat_ms, silence_ms, silence_jitter_ms, .. } = *behaviour;
-    let about = |key: &str, message: String, hint: String| {
+    let report_error = |key: &str, message: String, hint: String| {
         findings.add(Problem::error(table.span_of(key), message).hint(hint));
     };
     let six_heartbeats_ms = 6 * heartbeat_ms;
     match behaviour.election {
-        Election::Ballot if silence_ms < six_heartbeats_ms => about(
+        Election::Ballot if silence_ms < six_heartbeats_ms => report_error(
             "silence_ms",
             format!("silence_ms = {silence_ms} is less than six heartbeats of {heartbeat_ms} ms"),
             format!(
                 "a few lost packets must not cause an election: use at least {six_heartbeats_ms}"
             ),
         ),
-        Election::HighestId if silence_ms != 2 * heartbeat_ms => about(
+        Election::HighestId if silence_ms != 2 * heartbeat_ms => report_error(
             "silence_ms",
             format!(
                 "silence_ms = {silence_ms}, but election = \"highest-id\" needs exactly two \
@@ -82,7 +82,7 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
         _ => {}
     }
     if silence_jitter_ms > 4 * silence_ms {
-        about(
+        report_error(
             "silence_jitter_ms",
             format!(
                 "silence_jitter_ms = {silence_jitter_ms} is more than four times silence_ms = \
@@ -104,17 +104,17 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
         // check.
         if (1..bound).contains(&value) {
             let message = format!("{key} = {value} is below {bound_name} = {bound}");
-            about(key, message, format!("{why}: use {bound} or more"));
+            report_error(key, message, format!("{why}: use {bound} or more"));
         }
     };
     let uses_leases = behaviour.reads == Reads::Lease && behaviour.election == Election::Ballot;
     let with_leases = LOWER_BOUNDS_WITH_LEASES.iter().filter(|_| uses_leases);
-    for (key, times, other, why) in LOWER_BOUNDS.iter().chain(with_leases) {
-        let bound_name = match times {
+    for (key, factor, other, why) in LOWER_BOUNDS.iter().chain(with_leases) {
+        let bound_name = match factor {
             1 => (*other).to_owned(),
             _ => format!("twice {other}"),
         };
-        check(key, &bound_name, times * number(other), why);
+        check(key, &bound_name, factor * number(other), why);
     }
     check("command_bytes_max", "the lowest useful limit", 1 << 10, "ordinary commands must fit");
     let why = "the limit must accommodate a few clients that each send a maximum-size command";
@@ -152,7 +152,7 @@ pub(crate) fn node(config: &NodeConfig, root: &Spanned, findings: &Findings) {
 
 /// Reports listen addresses that conflict because they use the same IP address and port.
 fn ports(listen: &Listen, root: &Spanned, findings: &Findings) {
-    let listen = listen.named();
+    let listen = listen.named_addresses();
     for (position, (key, address)) in listen.iter().enumerate() {
         let is_same = |(_, other): &&(&str, SocketAddr)| {
             let any_ip = other.ip().is_unspecified() || address.ip().is_unspecified();

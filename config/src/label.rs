@@ -13,7 +13,7 @@
 
 use std::io::{self, Read, Seek, SeekFrom};
 
-const MARK: &[u8] = b"paxos-label ";
+const LABEL_PREFIX: &[u8] = b"paxos-label ";
 const LABEL_BYTES: usize = 256;
 
 /// Returns the digest that identifies `file` as a binary for `arch`. `sha256` must return the hex
@@ -27,10 +27,10 @@ pub fn binary_digest(
         let mut label = [0; LABEL_BYTES];
         file.seek(SeekFrom::Start(build_bytes))?;
         file.read_exact(&mut label)?;
-        if let Some(builds) = label.strip_prefix(MARK) {
+        if let Some(builds) = label.strip_prefix(LABEL_PREFIX) {
             file.rewind()?;
-            let own = format!("{arch}={}", sha256(&mut (&mut file).take(build_bytes))?);
-            if builds.split(|byte| *byte == b' ').any(|build| build == own.as_bytes()) {
+            let own_entry = format!("{arch}={}", sha256(&mut (&mut file).take(build_bytes))?);
+            if builds.split(|byte| *byte == b' ').any(|build| build == own_entry.as_bytes()) {
                 return sha256(&mut &label[..]);
             }
         }

@@ -93,7 +93,7 @@ pub const FILE_SYSTEM_ENTRIES: [&str; 7] =
 /// such entries counts as empty.
 pub fn is_file_system_entry(name: &str) -> bool {
     FILE_SYSTEM_ENTRIES.iter().any(|known| match known.strip_suffix('*') {
-        Some(beginning) => name.starts_with(beginning),
+        Some(prefix) => name.starts_with(prefix),
         None => name == *known,
     })
 }
@@ -112,7 +112,7 @@ impl Listen {
     }
 
     /// Returns all listen addresses, each with its key in `node.toml`.
-    pub fn named(&self) -> Vec<(&'static str, SocketAddr)> {
+    pub fn named_addresses(&self) -> Vec<(&'static str, SocketAddr)> {
         vec![("client", self.client), ("peer", self.peer), ("http", self.http)]
     }
 }
@@ -166,9 +166,9 @@ settings!(MemberConfig {
     name: String = String::new(), parsed(validate::text);
     role: Role = Role::Voter, word();
     /// A random u64 in hex that identifies the node's data directory.
-    incarnation: String = String::new(), parsed(identity(16));
+    incarnation: String = String::new(), parsed(identity_parser(16));
     /// The node's Ed25519 public key in hex (32 bytes).
-    public_key: String = String::new(), parsed(identity(64));
+    public_key: String = String::new(), parsed(identity_parser(64));
     peer: String = String::new(), parsed(validate::endpoint);
     /// Address at which clients reach this node, as host:port.
     client: String = String::new(), parsed(validate::endpoint);
@@ -176,9 +176,9 @@ settings!(MemberConfig {
 });
 
 /// Returns a parser for a hex value of `digits` digits, as printed by `paxos-node identity`.
-fn identity(digits: usize) -> impl Fn(&str) -> Parsed<String> {
-    let tell_source = |why| format!("{why}; `paxos-node identity` prints the value");
-    move |text| validate::hex(digits)(text).map_err(tell_source)
+fn identity_parser(digits: usize) -> impl Fn(&str) -> Parsed<String> {
+    let add_hint = |why| format!("{why}; `paxos-node identity` prints the value");
+    move |text| validate::hex(digits)(text).map_err(add_hint)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

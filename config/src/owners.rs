@@ -42,23 +42,23 @@ pub fn is_controlled_by_root(path: &Path) -> bool {
 /// an `Err`. Returns `None` if a component does not exist.
 fn walk(path: &Path) -> Option<Result<(), (PathBuf, Exposure)>> {
     let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
-    let (mut above, mut left, mut symlinks) = (PathBuf::from("/"), parts(path), 0);
-    while let Some(part) = left.pop() {
-        let directory = above.metadata().ok()?;
+    let (mut parent, mut remaining, mut symlinks) = (PathBuf::from("/"), parts(path), 0);
+    while let Some(part) = remaining.pop() {
+        let directory = parent.metadata().ok()?;
         let is_shared = directory.mode() & WRITABLE_BY_OTHERS != 0;
         // In a sticky directory, other accounts can add entries but cannot replace root's.
         if is_shared && directory.mode() & STICKY == 0 {
-            return Some(Err((above, Exposure::WritableByOthers)));
+            return Some(Err((parent, Exposure::WritableByOthers)));
         }
-        let component = above.join(part);
-        let found = component.symlink_metadata().ok()?;
-        match found.uid() {
+        let component = parent.join(part);
+        let metadata = component.symlink_metadata().ok()?;
+        match metadata.uid() {
             0 if symlinks == SYMLINKS_MAX => return None,
-            0 if found.is_symlink() => {
+            0 if metadata.is_symlink() => {
                 symlinks += 1;
-                left.extend(parts(&fs::read_link(&component).ok()?));
+                remaining.extend(parts(&fs::read_link(&component).ok()?));
             }
-            0 => above = component,
+            0 => parent = component,
             _ if is_shared => return Some(Err((component, Exposure::OwnedInSharedDir))),
             uid => return Some(Err((component, Exposure::OwnedBy { uid }))),
         }

@@ -129,22 +129,22 @@ impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, problem) in self.list.iter().enumerate() {
             f.write_str(if position == 0 { "" } else { "\n\n" })?;
-            f.write_str(&Renderer::plain().render(&[self.report(problem)]))?;
+            f.write_str(&Renderer::plain().render(&[self.diagnostic(problem)]))?;
         }
         Ok(())
     }
 }
 
 impl Problems {
-    fn report<'a>(&'a self, problem: &'a Problem) -> Group<'a> {
+    fn diagnostic<'a>(&'a self, problem: &'a Problem) -> Group<'a> {
         let level = match problem.severity {
             Severity::Error => Level::ERROR,
             Severity::Warning => Level::WARNING,
         };
         let mut report = Group::with_title(level.primary_title(&problem.message));
         if problem.span != NOWHERE {
-            let own = self.excerpt(&problem.span, AnnotationKind::Primary, &problem.label);
-            report = report.element(own);
+            let primary = self.excerpt(&problem.span, AnnotationKind::Primary, &problem.label);
+            report = report.element(primary);
             if let Some((span, label)) = &problem.conflict {
                 report = report.element(self.excerpt(span, AnnotationKind::Context, label));
             }
@@ -173,14 +173,14 @@ impl Problems {
             let mut starts = line.char_indices().map(|(at, _)| at);
             starts.find(|at| start + at >= offset).unwrap_or(line.len())
         };
-        let marked = in_line(span.start)..in_line(span.end.max(span.start));
+        let underlined = in_line(span.start)..in_line(span.end.max(span.start));
         if line.is_empty() || line.len() > LINE_BYTES_MAX || may_hold_password(line) {
-            let column = 1 + line[..marked.start].chars().count();
+            let column = 1 + line[..underlined.start].chars().count();
             return Origin::path(&self.file).line(number).char_column(column).into();
         }
         let label = (!label.is_empty()).then(|| normalize_untrusted_str(label));
-        let mark = kind.span(marked).label(label);
-        Snippet::source(line).path(&self.file).line_start(number).annotation(mark).into()
+        let annotation = kind.span(underlined).label(label);
+        Snippet::source(line).path(&self.file).line_start(number).annotation(annotation).into()
     }
 }
 

@@ -72,14 +72,14 @@ fn parse<T>(
     check: impl FnOnce(&T, &Spanned, &Findings),
 ) -> Result<T, Problems> {
     // Messages quote source lines, so mask private keys first.
-    let shown = &hide_private_keys(text);
-    let root = spanned::parse(text).map_err(|errors| Problems::new(origin, shown, errors))?;
+    let masked_text = &hide_private_keys(text);
+    let root = spanned::parse(text).map_err(|errors| Problems::new(origin, masked_text, errors))?;
     let findings = Findings::default();
     let value = Section::read(title, &root, &findings, read).flatten();
     if let Some(value) = &value {
         check(value, &root, &findings);
     }
-    findings.into_result(value, origin, shown).map(|(value, _)| value)
+    findings.into_result(value, origin, masked_text).map(|(value, _)| value)
 }
 
 fn node(root: &Section<'_>) -> Option<NodeConfig> {

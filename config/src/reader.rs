@@ -254,11 +254,11 @@ impl<'a> Section<'a> {
     }
 }
 
-/// Overwrites `value` with the setting from the file (`written`), if there is one. Otherwise
+/// Overwrites `value` with the setting from the file (`configured`), if there is one. Otherwise
 /// `value` keeps its default.
-pub fn set<T>(value: &mut T, written: Option<T>) {
-    if let Some(written) = written {
-        *value = written;
+pub fn set<T>(value: &mut T, configured: Option<T>) {
+    if let Some(configured) = configured {
+        *value = configured;
     }
 }
 

@@ -11,8 +11,8 @@ pub fn text(text: &str) -> Parsed<String> {
     Ok(text.to_owned())
 }
 
-fn accept(text: &str, is_good: bool, rule: impl Into<String>) -> Parsed<String> {
-    if is_good { Ok(text.to_owned()) } else { Err(rule.into()) }
+fn accept(text: &str, is_valid: bool, rule: impl Into<String>) -> Parsed<String> {
+    if is_valid { Ok(text.to_owned()) } else { Err(rule.into()) }
 }
 
 /// Validates a name. `first` checks its first byte and `rest` checks the others. `rule` is the
@@ -25,8 +25,8 @@ pub fn name(
     rule: &str,
 ) -> Parsed<String> {
     let mut bytes = text.bytes();
-    let is_good = bytes.next().is_some_and(first) && bytes.all(rest) && text.len() <= bytes_max;
-    accept(text, is_good, rule)
+    let is_valid = bytes.next().is_some_and(first) && bytes.all(rest) && text.len() <= bytes_max;
+    accept(text, is_valid, rule)
 }
 
 /// Accepts the name of a node, a user or a label.
@@ -39,8 +39,8 @@ pub fn word(text: &str) -> Parsed<String> {
 pub fn hex(digits: usize) -> impl Fn(&str) -> Parsed<String> {
     move |text| {
         let is_hex = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        let is_good = is_hex && text.len() == digits;
-        accept(text, is_good, format!("use {digits} lowercase hex digits"))
+        let is_valid = is_hex && text.len() == digits;
+        accept(text, is_valid, format!("use {digits} lowercase hex digits"))
     }
 }
 
@@ -63,13 +63,13 @@ pub fn socket_address(text: &str) -> Parsed<SocketAddr> {
 
 /// Accepts a node address as `host:port`, where the host may be a DNS name.
 pub fn endpoint(text: &str) -> Parsed<String> {
-    let is_good = text.rsplit_once(':').is_some_and(|(host, port)| {
+    let is_valid = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty()
             && !host.starts_with('-')
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte))
             && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
-    accept(text, is_good, "use a host and a port, such as \"10.0.0.11:7380\"")
+    accept(text, is_valid, "use a host and a port, such as \"10.0.0.11:7380\"")
 }
 
 /// Parses a duration such as `250ms`, `1.5s`, `2m` or `1h`.

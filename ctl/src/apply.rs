@@ -12,7 +12,7 @@ use std::time::Duration;
 use api::messages::message;
 use deploy::discovery::cluster_state;
 use deploy::discovery::facts::{self, AllFacts};
-use deploy::execute::run::{HEALTHY_WITHIN, Run};
+use deploy::execute::run::{HEALTH_TIMEOUT, Run};
 use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
 use deploy::progress::{Event, Progress};
 use deploy::remote::audit;
@@ -59,8 +59,8 @@ pub trait Change {
     }
 
     /// How long a process has to become healthy after it starts.
-    fn healthy_within(&self) -> Duration {
-        HEALTHY_WITHIN
+    fn health_timeout(&self) -> Duration {
+        HEALTH_TIMEOUT
     }
 
     /// Executes the plan for the nodes.
@@ -70,7 +70,7 @@ pub trait Change {
 
     /// Hook for recording the node changes on the operator's machine. Called before the services
     /// stage, because the user may interrupt that stage at any point.
-    fn record_nodes(&self, _context: &Context) {}
+    fn record_node_changes(&self, _context: &Context) {}
 }
 
 /// Builds the planner request for `operation` on the `selected` hosts, applying the global options.
@@ -85,7 +85,7 @@ pub fn request<'a>(
         desired,
         selected,
         has_selection: context.has_selection(),
-        named: &context.global.node,
+        named_hosts: &context.global.node,
         operator: audit::operator(),
         is_recorded: created::is_recorded(context, desired.inventory),
         is_dry_run: context.global.dry_run,
@@ -115,11 +115,11 @@ pub async fn apply<'a>(
     let mut driver =
         Driver { context, request: request.clone(), nodes, lock_wait, command, change };
     driver.run_stage(Stage::Nodes, &mut applied).await.inspect_err(|error| {
-        let (result, text) = (error::word(error.kind), context.ui.describe(error));
+        let (result, text) = (error::kind_name(error.kind), context.ui.describe(error));
         context.print_result(json!({ "result": result, "error": text }));
     })?;
     if !request.is_dry_run && !request.selected_nodes().is_empty() {
-        change.record_nodes(context);
+        change.record_node_changes(context);
     }
     let inventory = inventory_for_services(request, nodes).await;
     driver.request.desired.inventory = &inventory;
@@ -156,7 +156,7 @@ struct Driver<'a, C> {
 
 /// The plan for a host group (all nodes, or one service), and the observed host state that it is
 /// based on.
-struct Planned<'a> {
+struct GroupPlan<'a> {
     group: Group<'a>,
     plan: Plan,
     facts: AllFacts,
@@ -167,7 +167,7 @@ struct Planned<'a> {
     is_postponed: bool,
 }
 
-impl Planned<'_> {
+impl GroupPlan<'_> {
     fn postpone_start(&mut self) {
         self.plan.postpone_start(&self.facts);
         self.is_postponed = true;
@@ -175,7 +175,7 @@ impl Planned<'_> {
 }
 
 /// The audit log entry ID and the executed plan.
-type Executed<'a> = Result<(String, Planned<'a>)>;
+type ExecutionResult<'a> = Result<(String, GroupPlan<'a>)>;
 
 impl<'a, C: Change> Driver<'a, C> {
     /// Plans, displays, confirms and executes one stage. With `--lock-wait`, replans any host group
@@ -223,7 +223,7 @@ impl<'a, C: Change> Driver<'a, C> {
         &self,
         groups: Vec<Group<'a>>,
         applied: &mut Applied<'_>,
-    ) -> Result<Vec<Planned<'a>>> {
+    ) -> Result<Vec<GroupPlan<'a>>> {
         let plan = async |group| (group, self.plan_without_lock(group).await);
         let mut plans = Vec::new();
         for (group, outcome) in in_parallel(groups, self.parallel(), plan).await {
@@ -240,10 +240,10 @@ impl<'a, C: Change> Driver<'a, C> {
 
     /// Builds the plan that is shown to the user. With `--lock-wait`, first waits for any command
     /// that holds the operator lock to finish, because its changes would make the plan outdated.
-    async fn plan_without_lock(&self, group: Group<'a>) -> Result<Planned<'a>> {
+    async fn plan_without_lock(&self, group: Group<'a>) -> Result<GroupPlan<'a>> {
         let Driver { context, lock_wait, .. } = self;
         let fleet = self.connect(group).await?;
-        let has_waited = lock_wait.until_free(context, &fleet).await;
+        let has_waited = lock_wait.wait_until_free(context, &fleet).await;
         if has_waited && lock_wait.may_wait(context) {
             context.ui.say("the operator lock is free; planning");
         }
@@ -264,7 +264,7 @@ impl<'a, C: Change> Driver<'a, C> {
 
     /// Reads each host's current state, drafts the plan for `group`, and checks that it is allowed
     /// to run.
-    async fn plan(&self, group: Group<'a>, fleet: &Fleet) -> Result<Planned<'a>> {
+    async fn plan(&self, group: Group<'a>, fleet: &Fleet) -> Result<GroupPlan<'a>> {
         let (facts, host_errors) = facts::survey(fleet).await;
         let draft = match group {
             Group::Nodes => self.change.draft(&self.request, &facts, &host_errors),
@@ -285,7 +285,7 @@ impl<'a, C: Change> Driver<'a, C> {
         if let Some(member) = fleet.service() {
             execute::ensure_can_start(member, &facts[&member.host.id], &plan.hosts[0]).await?;
         }
-        Ok(Planned { group, plan, facts, host_errors, is_postponed: false })
+        Ok(GroupPlan { group, plan, facts, host_errors, is_postponed: false })
     }
 
     /// Returns the plans to execute, given the user's decision on each plan's risks. If the user
@@ -293,9 +293,9 @@ impl<'a, C: Change> Driver<'a, C> {
     /// restart step. Records declined and postponed plans in `applied`.
     fn plans_to_execute(
         &self,
-        decisions: Vec<(Planned<'a>, Consent)>,
+        decisions: Vec<(GroupPlan<'a>, Consent)>,
         applied: &mut Applied<'_>,
-    ) -> Result<Vec<Planned<'a>>> {
+    ) -> Result<Vec<GroupPlan<'a>>> {
         let (mut runnable, mut warnings) = (Vec::new(), Vec::new());
         for (mut planned, consent) in decisions {
             match consent {
@@ -328,10 +328,10 @@ impl<'a, C: Change> Driver<'a, C> {
 
     /// Prompts for confirmation of `plans`, which is either the single plan for the nodes or the
     /// plans for services.
-    fn confirm(&self, plans: &[Planned<'_>]) -> Result<()> {
+    fn confirm(&self, plans: &[GroupPlan<'_>]) -> Result<()> {
         match plans {
             [] => Ok(()),
-            [Planned { group: Group::Nodes, plan, facts, .. }] => {
+            [GroupPlan { group: Group::Nodes, plan, facts, .. }] => {
                 self.change.confirm(self.context, plan, facts)
             }
             _ if self.change.confirms_services() => Ok(()),
@@ -343,8 +343,8 @@ impl<'a, C: Change> Driver<'a, C> {
     /// afterwards, one at a time, so that a bad release affects only one machine. Plans for the
     /// same machine run sequentially, because concurrent edits to its accounts or crontabs would
     /// conflict.
-    async fn execute_all(&self, plans: &[Planned<'a>]) -> Vec<(Group<'a>, Executed<'a>)> {
-        let mut queue_of_machine: BTreeMap<&str, Vec<&Planned<'a>>> = BTreeMap::new();
+    async fn execute_all(&self, plans: &[GroupPlan<'a>]) -> Vec<(Group<'a>, ExecutionResult<'a>)> {
+        let mut queue_of_machine: BTreeMap<&str, Vec<&GroupPlan<'a>>> = BTreeMap::new();
         let mut one_by_one = Vec::new();
         for planned in plans {
             match planned.group {
@@ -366,7 +366,10 @@ impl<'a, C: Change> Driver<'a, C> {
 
     /// Executes the plans sequentially. After a restart fails, the remaining plans are skipped with
     /// an error.
-    async fn execute_in_order(&self, plans: Vec<&Planned<'a>>) -> Vec<(Group<'a>, Executed<'a>)> {
+    async fn execute_in_order(
+        &self,
+        plans: Vec<&GroupPlan<'a>>,
+    ) -> Vec<(Group<'a>, ExecutionResult<'a>)> {
         let mut results = Vec::new();
         let mut failed_host = None;
         for planned in plans {
@@ -389,7 +392,7 @@ impl<'a, C: Change> Driver<'a, C> {
 
     /// Takes the operator lock, replans, and executes the new plan. Fails if the new plan does more
     /// than the `shown` plan, which means that the hosts changed while the user was at the prompt.
-    async fn execute(&self, shown: &Planned<'a>) -> Executed<'a> {
+    async fn execute(&self, shown: &GroupPlan<'a>) -> ExecutionResult<'a> {
         let (group, inventory) = (shown.group, self.request.desired.inventory);
         let progress = self.progress(group);
         let work = async |fleet: &Fleet| {
@@ -398,11 +401,11 @@ impl<'a, C: Change> Driver<'a, C> {
                 fresh.postpone_start();
             }
             if fresh.plan.exceeds(&shown.plan) {
-                return Err(plan::outdated());
+                return Err(plan::outdated_plan_error());
             }
             let mut run = Run::new(inventory, &fresh.plan, fleet, &progress);
-            run.healthy_within =
-                role::healthy_within(fresh.plan.role, self.change.healthy_within());
+            run.health_timeout =
+                role::health_timeout(fresh.plan.role, self.change.health_timeout());
             match group {
                 Group::Nodes => self.change.execute(run).await?,
                 Group::Service(host) => {
@@ -415,7 +418,9 @@ impl<'a, C: Change> Driver<'a, C> {
             Ok(fresh)
         };
         let fleet = self.connect(group).await?;
-        self.lock_wait.hold(self.context, inventory, &fleet, self.command, &progress, work).await
+        self.lock_wait
+            .run_with_lock(self.context, inventory, &fleet, self.command, &progress, work)
+            .await
     }
 
     /// Returns the existing connections to the nodes, or a new connection to a service. Service
@@ -440,10 +445,10 @@ impl<'a, C: Change> Driver<'a, C> {
                 ui.tick(&host, &text);
             }
         });
-        job::until_interrupted(self.context, progress)
+        job::stop_on_interrupt(self.context, progress)
     }
 
     fn parallel(&self) -> usize {
-        cluster::parallel(self.context, self.request.desired.inventory)
+        cluster::max_parallel(self.context, self.request.desired.inventory)
     }
 }

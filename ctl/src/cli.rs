@@ -31,7 +31,7 @@ pub struct Global {
     #[arg(short, long, global = true, value_name = "NAME,…", value_delimiter = ',')]
     pub node: Vec<String>,
     /// Select only the nodes with this label. If repeated, a node must have all the labels.
-    #[arg(short, long, global = true, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long, global = true, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     pub label: Vec<(String, String)>,
     /// Maximum number of hosts to work on in parallel [default: the inventory's max_parallel].
     #[arg(short = 'j', long, global = true, value_name = "N")]
@@ -145,7 +145,7 @@ pub fn show_parse_error(problem: &clap::Error) -> ExitCode {
     error::exit_code(Kind::Usage)
 }
 
-fn key_value(text: &str) -> Result<(String, String), String> {
+fn parse_key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err("expected KEY=VALUE, such as `zone=a`".to_owned()),

@@ -9,10 +9,10 @@ mod selection;
 
 pub use connection::{
     connect, connect_all, connect_selected, connect_to_change, ensure_none_skipped,
-    errors_of_selected, fail_if_skipped, parallel, skipped_json,
+    errors_of_selected, fail_if_skipped, max_parallel, skipped_json,
 };
 pub use inventory::{
-    is_run_dir, load_inventory, load_inventory_quietly, show_insecure, ssh_address,
+    is_run_dir, load_inventory, load_inventory_quietly, parse_ssh_address, show_insecure,
 };
 pub use selection::{ensure_no_selection, select, select_all, select_by_kind, select_or_nodes};
 
@@ -20,6 +20,6 @@ use crate::error::{Result, internal};
 
 /// Generates `bytes` random bytes and returns them as a hex string, for use as an identifier or
 /// secret.
-pub fn random(bytes: usize) -> Result<String> {
+pub fn random_hex(bytes: usize) -> Result<String> {
     deploy::digest::random(bytes).map_err(internal("read random bytes from the system"))
 }

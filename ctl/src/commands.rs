@@ -130,7 +130,7 @@ pub enum Data {
     Import(import::Args),
     Export(export::Args),
     #[command(subcommand)]
-    Debug(debug::What),
+    Debug(debug::DebugCommand),
 }
 
 impl Verb {

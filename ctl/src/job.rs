@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::process::{ExitCode, Termination};
 use std::time::{Duration, Instant};
 
-pub use self::context::{Context, merge, progress, until_interrupted};
+pub use self::context::{Context, merge, progress, stop_on_interrupt};
 use crate::cli::Global;
 use crate::error::{self, Error, Kind, Result};
 use crate::ui::{self, Interrupt};
@@ -96,9 +96,9 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
     let timeout = global.timeout.unwrap_or(Duration::MAX);
     // A dry run changes nothing, so it can be interrupted immediately instead of after the current
     // step.
-    let changes_in_steps = ctrl_c == CtrlC::AfterStep && !global.dry_run;
-    let is_cooperative = changes_in_steps || ctrl_c == CtrlC::Cooperative;
-    ui::watch_ctrl_c(interrupt.clone(), ui.clone(), changes_in_steps);
+    let stops_after_step = ctrl_c == CtrlC::AfterStep && !global.dry_run;
+    let is_cooperative = stops_after_step || ctrl_c == CtrlC::Cooperative;
+    ui::watch_ctrl_c(interrupt.clone(), ui.clone(), stops_after_step);
     tokio::select! {
         outcome = &mut work => return outcome,
         () = interrupt.requested(), if !is_cooperative => {

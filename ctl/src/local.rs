@@ -95,7 +95,8 @@ impl Spec {
 
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let listens = (1..=self.servers).map(|id| self.listen(id));
-        let of_nodes = listens.flat_map(|listen| listen.named()).map(|(_, address)| address);
+        let of_nodes =
+            listens.flat_map(|listen| listen.named_addresses()).map(|(_, address)| address);
         of_nodes.chain([self.gateway_address()]).collect()
     }
 }
@@ -104,8 +105,8 @@ impl Spec {
 fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
     let Some(backup) = &spec.backup else { return Ok(()) };
     let copy = node.data_dir().join(format!("{}copy", deploy::layout::BACKUP_PREFIX));
-    let doing = format!("cannot copy {} to {}", backup.display(), copy.display());
-    fs::copy(backup, copy).map(drop).map_err(|error| Error::usage(doing).because(error))
+    let description = format!("cannot copy {} to {}", backup.display(), copy.display());
+    fs::copy(backup, copy).map(drop).map_err(|error| Error::usage(description).because(error))
 }
 
 /// Returns the highest `base_port` for which all node and gateway ports are at most 65535.
@@ -160,7 +161,7 @@ impl LocalCluster {
                 node.command("format")?;
                 copy_backup(&spec, node)?;
             }
-            members.members.push(member_of(node)?);
+            members.members.push(member_config(node)?);
         }
         let members = members.to_toml();
         for node in &nodes {
@@ -174,13 +175,13 @@ impl LocalCluster {
 
     /// Creates the files for an additional node. The caller must start the node and add the
     /// returned member to the cluster.
-    pub fn prepare_another(&mut self) -> Result<MemberConfig> {
+    pub fn prepare_additional_node(&mut self) -> Result<MemberConfig> {
         let members = read_members(&self.spec.dir.join("members.toml"))?;
         let node = LocalNode::new(&self.spec, self.nodes.len() as u32 + 1);
         write_node_toml(&self.spec, &node, &members.cluster_uuid)?;
         write(&node.dir.join("members.toml"), &members.to_toml())?;
         node.command("format")?;
-        let member = MemberConfig { role: Role::Learner, ..member_of(&node)? };
+        let member = MemberConfig { role: Role::Learner, ..member_config(&node)? };
         self.nodes.push(node);
         Ok(member)
     }
@@ -212,24 +213,24 @@ impl LocalCluster {
     /// Waits until there is a leader for which `wanted` returns true. Fails if a node exits.
     pub async fn wait_for_leader(
         &mut self,
-        within: Duration,
+        timeout: Duration,
         wanted: impl Fn(u32) -> bool,
     ) -> Result<u32> {
-        self.wait(within, "no leader was elected", |seen| wanted(seen.leader)).await
+        self.wait(timeout, "no leader was elected", |observation| wanted(observation.leader)).await
     }
 
     /// Waits until there is a leader and every running node has applied all chosen log entries.
     /// Returns the leader's ID.
-    pub async fn wait_until_caught_up(&mut self, within: Duration) -> Result<u32> {
-        self.wait_for_max_lag(within, 0).await
+    pub async fn wait_until_caught_up(&mut self, timeout: Duration) -> Result<u32> {
+        self.wait_for_max_lag(timeout, 0).await
     }
 
     /// Waits until every running node lags by at most `slots_max` log slots, and returns the
     /// leader's ID. Pass a nonzero value while clients are writing: the nodes are polled at
     /// different times, so they report different slots.
-    pub async fn wait_for_max_lag(&mut self, within: Duration, slots_max: u64) -> Result<u32> {
-        self.wait(within, "not all nodes caught up", |seen| {
-            let Observation { nodes, leader, statuses, waited } = seen;
+    pub async fn wait_for_max_lag(&mut self, timeout: Duration, slots_max: u64) -> Result<u32> {
+        self.wait(timeout, "not all nodes caught up", |observation| {
+            let Observation { nodes, leader, statuses, waited } = observation;
             let chosen_slot = statuses.iter().flatten().map(|s| s.chosen_slot).max().unwrap_or(0);
             let has_caught_up = |status: &NodeStatus| {
                 status.leader == Some(leader)
@@ -247,14 +248,14 @@ impl LocalCluster {
 
     /// Raises the store version to the newest one, as `up --finish` does, and waits until all nodes
     /// have persisted it. Returns that version, or `None` if there was nothing to do.
-    pub async fn finish_upgrade(&mut self, within: Duration) -> Result<Option<u32>> {
+    pub async fn finish_upgrade(&mut self, timeout: Duration) -> Result<Option<u32>> {
         let is_finished = |it: &NodeStatus| it.store_version_on_disk >= it.store_version_newest;
         let unfinished = self.statuses().await.into_iter().flatten().find(|it| !is_finished(it));
         let Some(version) = unfinished.map(|it| it.store_version_newest) else { return Ok(None) };
         let settings = Settings { store_version: Some(version), ..Settings::default() };
         let raise_version = Request::ChangeMembers(MemberChange::Settings(settings));
-        self.wait(within, "the upgrade did not finish", |seen| {
-            let Observation { nodes, leader, statuses, .. } = seen;
+        self.wait(timeout, "the upgrade did not finish", |observation| {
+            let Observation { nodes, leader, statuses, .. } = observation;
             if statuses.iter().flatten().all(|it| it.configuration.store_version < version) {
                 // Ignore errors and retry on the next poll: the leader rejects this request until
                 // all members have connected.
@@ -269,14 +270,14 @@ impl LocalCluster {
     /// Waits until there is a leader and `is_reached` returns true. Returns the leader's ID.
     async fn wait(
         &mut self,
-        within: Duration,
+        timeout: Duration,
         failure: &'static str,
         is_reached: impl Fn(Observation<'_>) -> bool,
     ) -> Result<u32> {
-        let began = Instant::now();
-        let poll = Poll::within(within, Duration::from_millis(20));
+        let started_at = Instant::now();
+        let poll = Poll::within(timeout, Duration::from_millis(20));
         loop {
-            let waited = began.elapsed();
+            let waited = started_at.elapsed();
             let statuses = self.statuses().await;
             let leader = status::leader(statuses.iter().flatten()).map(|leader| leader.id);
             if let Some(leader) = leader
@@ -291,7 +292,7 @@ impl LocalCluster {
             }
             self.check_no_node_exited()?;
             if !poll.next_try().await {
-                return Err(Error::new(Kind::Unavailable, format!("{failure} within {within:?}"))
+                return Err(Error::new(Kind::Unavailable, format!("{failure} within {timeout:?}"))
                     .because(self.describe(&statuses)));
             }
         }
@@ -356,14 +357,14 @@ fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
 pub fn identity(binary: &Path, config: &Path) -> Result<Identity> {
     let output = run_node_binary(binary, "identity", config)?;
     serde_json::from_str(&output).map_err(|cause| {
-        let doing =
+        let description =
             format!("`paxos-node identity` printed {output:?}, which is not a valid node identity");
-        Error::new(Kind::Internal, doing).because(cause)
+        Error::new(Kind::Internal, description).because(cause)
     })
 }
 
 /// Returns the `members.toml` entry for `node`, as a voter.
-fn member_of(node: &LocalNode) -> Result<MemberConfig> {
+fn member_config(node: &LocalNode) -> Result<MemberConfig> {
     let identity = identity(&node.binary, &node.config_path())?;
     Ok(MemberConfig {
         id: node.id,
@@ -391,8 +392,9 @@ pub fn previous_members(path: &Path, wanted: &[String], hint: &str) -> Result<Op
     let [found, wanted] = [found.as_slice(), wanted]
         .map(|peers| format!("a cluster of {} nodes at {}", peers.len(), peers.join(", ")));
     let dir = path.parent().unwrap_or(path).display();
-    let doing = format!("the directory {dir} contains {found}, but this command needs {wanted}");
-    Err(Error::usage(doing).hint(hint))
+    let description =
+        format!("the directory {dir} contains {found}, but this command needs {wanted}");
+    Err(Error::usage(description).hint(hint))
 }
 
 fn read_members(path: &Path) -> Result<Members> {
@@ -405,12 +407,12 @@ fn write(path: &Path, text: &str) -> Result<()> {
     let directory = path.parent().expect("every file has a parent directory");
     fs::create_dir_all(directory)
         .and_then(|()| fs::write(path, text))
-        .map_err(cannot("write", path))
+        .map_err(io_error("write", path))
 }
 
-fn cannot(doing: &str, path: &Path) -> impl Fn(io::Error) -> Error {
-    let doing = format!("cannot {doing} {}", path.display());
-    move |cause| Error::new(Kind::Internal, &*doing).because(cause)
+fn io_error(description: &str, path: &Path) -> impl Fn(io::Error) -> Error {
+    let description = format!("cannot {description} {}", path.display());
+    move |cause| Error::new(Kind::Internal, &*description).because(cause)
 }
 
 /// Runs `paxos-node --config <config> <words>` and returns its stdout.
@@ -418,12 +420,12 @@ pub fn run_node_binary(binary: &Path, words: &str, config: &Path) -> Result<Stri
     let mut command = Command::new(binary);
     command.arg("--config").arg(config).args(words.split(' ')).stdin(Stdio::null());
     // Use a separate process group, so that Ctrl-C in the terminal does not interrupt the process.
-    let output = command.process_group(0).output().map_err(cannot("start", binary))?;
+    let output = command.process_group(0).output().map_err(io_error("start", binary))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let (binary, config, status) = (binary.display(), config.display(), output.status);
-    let doing = format!("`{binary} --config {config} {words}` failed ({status})");
+    let description = format!("`{binary} --config {config} {words}` failed ({status})");
     let all_output = [output.stdout, output.stderr].concat();
-    Err(Error::new(Kind::Internal, doing).because(String::from_utf8_lossy(&all_output)))
+    Err(Error::new(Kind::Internal, description).because(String::from_utf8_lossy(&all_output)))
 }

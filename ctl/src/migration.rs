@@ -40,6 +40,6 @@ mod value;
 mod worker;
 
 pub use error::{Error, Side, Unsupported};
-pub use plan::{Endpoint, Event, Existing, Operator, Plan, Summary};
+pub use plan::{Endpoint, Event, ExistingKeys, Operator, Plan, Summary};
 pub use preflight::{Finding, Level, run as dry_run};
 pub use procedure::run;

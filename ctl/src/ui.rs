@@ -114,13 +114,16 @@ impl Ui {
     }
 
     /// Merges messages that are identical apart from their host.
-    pub fn merged(&self, texts: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
+    pub fn merge_messages(
+        &self,
+        texts: impl IntoIterator<Item = impl Into<Message>>,
+    ) -> Vec<Message> {
         repeats::merge_messages(self.hosts(), &Vec::from_iter(texts.into_iter().map(Into::into)))
     }
 
     /// Like [`Ui::data`], but on a terminal, long lines wrap between words.
     pub fn data_wrapped(&self, text: impl AsRef<str>) {
-        self.write(&wrapped(text.as_ref(), &Term::stdout()));
+        self.write(&escape_and_wrap(text.as_ref(), &Term::stdout()));
     }
 
     /// Prints one or more lines to stdout.
@@ -189,24 +192,24 @@ impl Ui {
 
     /// Like [`Ui::say_lines`], but on a terminal, long lines wrap between words.
     pub fn say_wrapped(&self, text: impl AsRef<str>) {
-        write_message(&wrapped(text.as_ref().trim_end(), &Term::stderr()));
+        write_message(&escape_and_wrap(text.as_ref().trim_end(), &Term::stderr()));
     }
 
     pub fn warn(&self, text: impl AsRef<str>) {
         let text = text.as_ref().trim_end().replace('\n', "\\n");
-        self.say_wrapped(format!("{} {text}", self.on_stderr("warning:", Style::Warn)));
+        self.say_wrapped(format!("{} {text}", self.style_stderr("warning:", Style::Warn)));
     }
 
     /// Prints warnings about several hosts, merging identical ones.
     pub fn warn_all(&self, texts: impl IntoIterator<Item = Message>) {
-        for text in self.merged(texts) {
+        for text in self.merge_messages(texts) {
             self.warn(text.to_string());
         }
     }
 
     pub fn hint(&self, text: impl AsRef<str>) {
         let text = self.complete_hint(text.as_ref());
-        self.say_wrapped(format!("{} {text}", self.on_stderr("hint:", Style::Bold)));
+        self.say_wrapped(format!("{} {text}", self.style_stderr("hint:", Style::Bold)));
     }
 
     /// Adds the inventory option `-i` to each `paxosctl` command in a hint that needs it and lacks
@@ -228,7 +231,7 @@ impl Ui {
     pub fn show_error(&self, error: &Error) {
         let text = self.describe(error);
         let (head, rest) = text.split_once(':').expect("an error message contains a colon");
-        self.say_wrapped(format!("{}:{rest}", self.on_stderr(head, Style::Bad)));
+        self.say_wrapped(format!("{}:{rest}", self.style_stderr(head, Style::Bad)));
     }
 
     /// Finalizes the live output, leaving it on the terminal. Later messages appear below it.
@@ -292,7 +295,7 @@ impl Ui {
     /// Shows `prompt` on stderr, and returns the line that the user types.
     fn ask(&self, prompt: &str) -> Result<String, Error> {
         self.finish_progress();
-        let _ = io::stderr().write_all(wrapped(prompt, &Term::stderr()).as_bytes());
+        let _ = io::stderr().write_all(escape_and_wrap(prompt, &Term::stderr()).as_bytes());
         let mut line = String::new();
         self.is_prompting.store(true, Ordering::Relaxed);
         let read_result = io::stdin().read_line(&mut line);
@@ -310,11 +313,11 @@ impl Ui {
         self.fit(&view)
     }
 
-    pub fn on_stdout(&self, text: &str, style: Style) -> String {
+    pub fn style_stdout(&self, text: &str, style: Style) -> String {
         paint(text, style, self.stdout_color)
     }
 
-    pub fn on_stderr(&self, text: &str, style: Style) -> String {
+    pub fn style_stderr(&self, text: &str, style: Style) -> String {
         paint(text, style, self.stderr_color)
     }
 
@@ -337,15 +340,15 @@ impl Ui {
     }
 
     /// Displays a progress bar in place of host `name`'s progress message, but only on a terminal.
-    pub fn bar(&self, name: &str, doing: &str, done: u64, total: u64, unit: Unit) {
+    pub fn bar(&self, name: &str, label: &str, done: u64, total: u64, unit: Unit) {
         if self.stderr_is_live {
-            live::bar(name, &format!("{name:12} {doing}"), done, total, unit);
+            live::bar(name, &format!("{name:12} {label}"), done, total, unit);
         }
     }
 }
 
 /// Escapes `text`. If `stream` is a terminal, also wraps it to the terminal's width.
-fn wrapped(text: &str, stream: &Term) -> String {
+fn escape_and_wrap(text: &str, stream: &Term) -> String {
     let columns = stream.size_checked().map_or(usize::MAX, |(_, columns)| columns.into());
     Vec::from_iter(escape::lines(text).split('\n').map(|line| view::wrap(line, columns))).join("\n")
 }
@@ -411,7 +414,7 @@ pub fn start_tracing(verbose: u8) {
         1 => "warn,ctl=info,paxosctl=info,deploy=info,hosts=info,gateway=info",
         _ => "info,ctl=debug,paxosctl=debug,deploy=debug,hosts=debug",
     };
-    let filter = monitoring::logging::filter(filter).expect("both filters are valid");
+    let filter = monitoring::logging::parse_filter(filter).expect("both filters are valid");
     let _ = monitoring::logging::start(filter, || EscapedStderr);
 }
 
@@ -421,7 +424,7 @@ pub fn start_tracing(verbose: u8) {
 pub fn start_service_tracing() -> WorkerGuard {
     let queue = NonBlockingBuilder::default().buffered_lines_limit(1_024);
     let (queue, guard) = queue.thread_name("trace").finish(EscapedStderr);
-    let filter = monitoring::logging::filter("info").expect("the filter is valid");
+    let filter = monitoring::logging::parse_filter("info").expect("the filter is valid");
     let _ = monitoring::logging::start(filter, queue);
     guard
 }

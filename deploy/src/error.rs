@@ -56,7 +56,7 @@ pub enum LoginFailure {
 pub struct Error {
     pub kind: Kind,
     pub host: Option<Box<str>>,
-    pub doing: String,
+    pub headline: String,
     pub causes: Vec<Message>,
     pub hints: Vec<Message>,
     /// Set only if an ssh login failed.
@@ -68,12 +68,12 @@ pub struct Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    pub fn new(kind: Kind, doing: impl Into<String>) -> Self {
-        let doing = doing.into();
+    pub fn new(kind: Kind, headline: impl Into<String>) -> Self {
+        let headline = headline.into();
         Error {
             kind,
             host: None,
-            doing,
+            headline,
             causes: Vec::new(),
             hints: Vec::new(),
             login: None,
@@ -81,8 +81,8 @@ impl Error {
         }
     }
 
-    pub fn usage(doing: impl Into<String>) -> Self {
-        Error::new(Kind::Usage, doing)
+    pub fn usage(headline: impl Into<String>) -> Self {
+        Error::new(Kind::Usage, headline)
     }
 
     pub fn on(mut self, host: impl Into<Box<str>>) -> Self {
@@ -148,7 +148,7 @@ impl fmt::Display for Error {
         if let Some(host) = &self.host {
             write!(f, "{host}: ")?;
         }
-        write!(f, "{}", self.doing)?;
+        write!(f, "{}", self.headline)?;
         for cause in &self.causes {
             write!(f, ": {}", cause.to_string().lines().collect::<Vec<_>>().join("; "))?;
         }

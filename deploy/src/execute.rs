@@ -17,7 +17,7 @@ use self::steps::{
 use crate::discovery::facts::Facts;
 use crate::discovery::{alerts, preflight};
 use crate::error::{Error, Kind, Result};
-use crate::plan::{Activation, HostPlan, Scheduled, Step};
+use crate::plan::{Activation, HostPlan, ScheduledStep, Step};
 use crate::progress::Progress;
 use crate::remote::audit;
 use crate::remote::fleet::{Fleet, Member};
@@ -44,16 +44,16 @@ pub async fn ensure_can_start(member: &Member, facts: &Facts, plan: &HostPlan) -
 pub async fn under_lock<T>(
     inventory: &hosts::Inventory,
     fleet: &Fleet,
-    what: &str,
+    command: &str,
     progress: &Progress,
     work: impl AsyncFnOnce(&Fleet) -> Result<T>,
 ) -> Result<(String, T)> {
     let began = Instant::now();
-    let mut entry = audit::Entry::begin(inventory, what)?;
+    let mut entry = audit::Entry::begin(inventory, command)?;
     let holder = Holder {
         token: entry.id.clone(),
         who: entry.who.clone(),
-        what: what.to_owned(),
+        what: command.to_owned(),
         since: entry.time.clone(),
     };
     let lockable_host_count = if fleet.service().is_some() { 1 } else { inventory.hosts.len() };
@@ -94,7 +94,7 @@ impl Run<'_> {
                     error = error.because(why);
                 }
                 let error = self.with_blocked_ports(error).await;
-                return Err(self.with_progress(error, &schedule[position..]));
+                return Err(self.with_resume_hint(error, &schedule[position..]));
             }
         }
         Ok(())
@@ -104,13 +104,13 @@ impl Run<'_> {
     /// one large future.
     fn step<'a>(
         &'a self,
-        Scheduled { step, hosts }: &'a Scheduled<'_>,
+        ScheduledStep { step, hosts }: &'a ScheduledStep<'_>,
     ) -> Pin<Box<dyn Future<Output = Result<()>> + 'a>> {
         match step {
             Step::Claim => Box::pin(self.on_each(hosts, service::claim)),
             Step::Upload { .. } => Box::pin(self.on_each(hosts, install::upload)),
             Step::SetAside | Step::SetAsidePrevious => Box::pin(data::set_aside(self, hosts)),
-            Step::Record => Box::pin(install::record(self, hosts)),
+            Step::Record => Box::pin(install::record_history(self, hosts)),
             Step::Stop => Box::pin(start_stop::stop(self, hosts)),
             Step::StopPrevious { pid } => Box::pin(self.on_each(hosts, async |run, member, _| {
                 start_stop::stop_previous(run, member, *pid).await
@@ -212,9 +212,9 @@ impl Run<'_> {
             .fold(error, |error, finding| error.because_on(&finding.node, finding.message))
     }
 
-    /// Extends the error with the number of completed steps and instructions for resuming. `left`
-    /// contains the failed step and all later ones.
-    fn with_progress(&self, mut error: Error, left: &[Scheduled<'_>]) -> Error {
+    /// Extends the error with the number of completed steps and instructions for resuming.
+    /// `remaining` contains the failed step and all later ones.
+    fn with_resume_hint(&self, mut error: Error, remaining: &[ScheduledStep<'_>]) -> Error {
         let resume = self.resume.clone();
         let completed = match self.steps_done() {
             0 if error.kind == Kind::Stopped && error.hints.is_empty() => {
@@ -232,15 +232,17 @@ impl Run<'_> {
             Some(_) => message!(resume, " resumes after them"),
             None => message!("run ", resume, " again to continue"),
         };
-        let doing =
-            format!("stopped at: {} ({completed})", left[0].step.describe(self.plan.role).title);
+        let headline = format!(
+            "stopped at: {} ({completed})",
+            remaining[0].step.describe(self.plan.role).title
+        );
         let mut summary =
-            Error { hints: std::mem::take(&mut error.hints), ..Error::new(Kind::Partly, doing) }
+            Error { hints: std::mem::take(&mut error.hints), ..Error::new(Kind::Partly, headline) }
                 .and_hint(message!("the completed steps stay in effect; ", how_to_continue));
         if self.plan.change.is_some() {
-            let left: Vec<String> =
-                left.iter().map(|it| it.step.describe(self.plan.role).title).collect();
-            summary = summary.because(format!("remaining steps: {}", left.join(", ")));
+            let remaining: Vec<String> =
+                remaining.iter().map(|it| it.step.describe(self.plan.role).title).collect();
+            summary = summary.because(format!("remaining steps: {}", remaining.join(", ")));
         }
         summary.others = std::mem::take(&mut error.others);
         summary.others.insert(0, error);

@@ -25,26 +25,26 @@ pub fn create_temp_for(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
     builder.prefix(&prefix).suffix(SUFFIX).permissions(Permissions::from_mode(mode));
     // Keep only the error kind, because the message contains a temporary path that the user would
     // not recognize.
-    let part = builder.tempfile_in(parent_dir(path)).map_err(|error| error.kind())?;
+    let temp_file = builder.tempfile_in(parent_dir(path)).map_err(|error| error.kind())?;
     // The lock marks the file as in use. Errors are ignored, because some network file systems do
     // not support locks.
-    let _ = part.as_file().lock();
-    Ok(part)
+    let _ = temp_file.as_file().lock();
+    Ok(temp_file)
 }
 
 /// Like [`create_temp_for`], but the file is readable only by its owner, because it will hold
 /// client data. Also returns a handle for asynchronous writes.
 pub fn create_private(path: &Path) -> io::Result<(NamedTempFile, tokio::fs::File)> {
-    let part = create_temp_for(path, PRIVATE)?;
-    let file = part.as_file().try_clone()?;
-    Ok((part, file.into()))
+    let temp_file = create_temp_for(path, PRIVATE)?;
+    let file = temp_file.as_file().try_clone()?;
+    Ok((temp_file, file.into()))
 }
 
 /// Renames a file created by [`create_temp_for`] to `path`. Once this returns, the file survives a
 /// power failure.
-pub fn persist(part: NamedTempFile, path: &Path) -> io::Result<()> {
-    part.as_file().sync_all()?;
-    part.persist(path)?;
+pub fn persist(temp_file: NamedTempFile, path: &Path) -> io::Result<()> {
+    temp_file.as_file().sync_all()?;
+    temp_file.persist(path)?;
     match File::open(parent_dir(path)).and_then(|directory| directory.sync_all()) {
         // Ignore these errors: the user may not have read access to the directory, or the file
         // system may not support fsync on directories.
@@ -67,8 +67,8 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
             "it is a directory, a device or a broken symlink: specify a regular file",
         ));
     }
-    let part = create_temp_for(path, if old.is_some() { PRIVATE } else { 0o666 })?;
-    let mut file = part.as_file();
+    let temp_file = create_temp_for(path, if old.is_some() { PRIVATE } else { 0o666 })?;
+    let mut file = temp_file.as_file();
     if let Some(old) = old {
         // Ignore errors: only root can change a file's owner, and other users can only choose a
         // group that they belong to.
@@ -77,7 +77,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
         file.set_permissions(old.permissions())?;
     }
     file.write_all(content)?;
-    persist(part, path)
+    persist(temp_file, path)
 }
 
 /// Removes incomplete temporary files left by killed `paxosctl` processes, because such a file may

@@ -55,11 +55,11 @@ pub use drift::{difference, warnings};
 pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
 pub use operation::{Group, MemberChange, Operation, Request, Stage};
-pub use operators::{NamedChanges, Transition, Undone};
+pub use operators::{NamedChanges, Transition, UndoneChange};
 pub use reboot::reboot;
 pub use restore::{interrupted_restore, read_disks, restore};
 pub use risks::{Risk, RiskKind};
-pub use schedule::Scheduled;
+pub use schedule::ScheduledStep;
 pub use show::Line;
 pub use skip::skip;
 pub use step::{Activation, Sign, Step};
@@ -99,12 +99,13 @@ pub struct Plan {
     /// Changes made by other operators that this plan undoes, oldest first. See
     /// [`Plan::find_undone`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub undone: Vec<Undone>,
+    pub undone: Vec<UndoneChange>,
     /// Effects that the operator must explicitly allow. See [`Plan::find_risks`].
     pub risks: BTreeSet<Risk>,
     /// Digests of the inventory, the node binaries and the host state, keyed by name. Used to
     /// detect that a saved plan is outdated.
-    pub pins: BTreeMap<String, String>,
+    #[serde(rename = "pins")]
+    pub input_digests: BTreeMap<String, String>,
 }
 
 /// The hosts' state after the plan runs. It determines the wording of [`Plan::summary`].
@@ -208,34 +209,34 @@ pub fn stop(
     if wipe {
         // Remove data only if it is known to belong to this cluster.
         let all: Vec<&Host> = inventory.hosts.iter().collect();
-        preconditions::readable_data(&all, facts)?;
-        preconditions::one_cluster(&all, facts)?;
-        preconditions::same_name(inventory, facts)?;
-        preconditions::data_is_not_elsewhere(&all, facts).map_err(|error| {
-            Error { doing: "cannot remove all data".to_owned(), ..error }
+        preconditions::ensure_readable_data(&all, facts)?;
+        preconditions::ensure_one_cluster(&all, facts)?;
+        preconditions::ensure_same_cluster_name(inventory, facts)?;
+        preconditions::ensure_data_is_not_elsewhere(&all, facts).map_err(|error| {
+            Error { headline: "cannot remove all data".to_owned(), ..error }
                 .hint("restore the previous data_dir in the inventory, then run the command again")
         })?;
         if membership::has_started(facts) {
-            preconditions::data_matches_ids(&all, facts)?;
+            preconditions::ensure_data_matches_ids(&all, facts)?;
         }
     }
     let host_plan = |host: &&Host| {
-        let found = facts.get(&host.id)?;
+        let host_facts = facts.get(&host.id)?;
         let mut steps = Vec::new();
-        if needs_stop(found) {
+        if needs_stop(host_facts) {
             steps.push(Step::Stop);
         }
-        let has_anything_to_wipe = found.data != Data::Blank
-            || !found.files.is_empty()
-            || found.has_orphaned_boot_entry
-            || !found.old_data.is_empty()
-            || found.backup.as_deref().is_some_and(layout::is_restore_file);
+        let has_anything_to_wipe = host_facts.data != Data::Blank
+            || !host_facts.files.is_empty()
+            || host_facts.has_orphaned_boot_entry
+            || !host_facts.old_data.is_empty()
+            || host_facts.backup.as_deref().is_some_and(layout::is_restore_file);
         if wipe && has_anything_to_wipe {
-            let incarnation = found.identity().map(|identity| identity.incarnation.clone());
+            let incarnation = host_facts.identity().map(|identity| identity.incarnation.clone());
             steps.push(Step::BeginWipe);
-            steps.push(Step::Wipe { incarnation, old_data: found.old_data.clone() });
+            steps.push(Step::Wipe { incarnation, old_data: host_facts.old_data.clone() });
         }
-        Some(HostPlan { steps, ..HostPlan::untouched(host, found) })
+        Some(HostPlan { steps, ..HostPlan::untouched(host, host_facts) })
     };
     Ok(Plan {
         hosts: hosts.iter().filter_map(host_plan).collect(),
@@ -253,7 +254,7 @@ fn needs_stop(Facts { process, supervisor, .. }: &Facts) -> bool {
     process.is_some() || supervisor.is_agent_running || starts_at_boot
 }
 
-pub fn outdated() -> Error {
+pub fn outdated_plan_error() -> Error {
     Error::new(Kind::Outdated, "cannot execute the plan that was shown")
         .because("the hosts have changed since the plan was made")
         .hint("nothing was done; run the command again")
@@ -291,15 +292,15 @@ impl Plan {
             unfinished_store_version: None,
             undone: Vec::new(),
             risks: BTreeSet::new(),
-            pins: BTreeMap::new(),
+            input_digests: BTreeMap::new(),
         }
     }
 
-    /// Returns the names of the plan inputs whose digests ([`Plan::pins`]) differ from a `saved`
-    /// plan's digests.
+    /// Returns the names of the plan inputs whose digests ([`Plan::input_digests`]) differ from a
+    /// `saved` plan's digests.
     pub fn changes_since(&self, saved: &BTreeMap<String, String>) -> Vec<String> {
-        let names: BTreeSet<&String> = self.pins.keys().chain(saved.keys()).collect();
-        let has_changed = |name: &&String| self.pins.get(*name) != saved.get(*name);
+        let names: BTreeSet<&String> = self.input_digests.keys().chain(saved.keys()).collect();
+        let has_changed = |name: &&String| self.input_digests.get(*name) != saved.get(*name);
         names.into_iter().filter(has_changed).cloned().collect()
     }
 
@@ -347,8 +348,8 @@ impl Plan {
     fn confirm_unselected_deployments(&mut self, selected: &[&Host], facts: &AllFacts) {
         let is_selected = |plan: &HostPlan| selected.iter().any(|host| host.id == plan.id);
         for plan in self.hosts.iter_mut().filter(|plan| !is_selected(plan)) {
-            let found = facts.get(&plan.id).filter(|facts| facts.process.is_some());
-            if found.is_none_or(|facts| facts.supervisor.unconfirmed.is_none()) {
+            let host_facts = facts.get(&plan.id).filter(|facts| facts.process.is_some());
+            if host_facts.is_none_or(|facts| facts.supervisor.unconfirmed.is_none()) {
                 continue;
             }
             plan.steps.push(Step::Confirm);
@@ -438,7 +439,7 @@ impl HostPlan {
         HostPlan {
             name: host.name.clone(),
             id: host.id,
-            votes: host.votes(),
+            votes: host.is_voter(),
             is_leader: facts.status.as_ref().is_some_and(|status| status.leader == Some(host.id)),
             will_auto_start: facts.process.is_none() && facts.supervisor.is_agent_running,
             unconfirmed: facts.supervisor.unconfirmed.clone(),

@@ -77,7 +77,7 @@ impl Progress {
     pub(crate) fn transfer<'a>(
         &'a self,
         host: &'a str,
-        doing: &'static str,
+        action: &'static str,
     ) -> impl Fn(u64, u64) + Send + Sync + 'a {
         let last_reported = Mutex::new((None, Instant::now()));
         move |done_bytes, total_bytes| {
@@ -87,7 +87,7 @@ impl Progress {
             if percent != reported_percent || reported_at.elapsed() >= TRANSFER_REPORT_INTERVAL {
                 *last_reported = (percent, Instant::now());
                 let host = host.to_owned();
-                (self.emit)(Event::Transfer { host, doing, done_bytes, total_bytes });
+                (self.emit)(Event::Transfer { host, doing: action, done_bytes, total_bytes });
             }
         }
     }

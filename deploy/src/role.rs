@@ -41,12 +41,12 @@ pub fn settings_toml(
     }
 }
 
-/// Returns how long a process has to become healthy after it starts. `asked` is the value of
+/// Returns how long a process has to become healthy after it starts. `requested` is the value of
 /// `--settle`.
-pub fn healthy_within(role: Role, asked: Duration) -> Duration {
+pub fn health_timeout(role: Role, requested: Duration) -> Duration {
     match role {
-        Role::Gateway => asked.min(GATEWAY_HEALTH_TIMEOUT),
-        Role::Node | Role::Monitor => asked,
+        Role::Gateway => requested.min(GATEWAY_HEALTH_TIMEOUT),
+        Role::Node | Role::Monitor => requested,
     }
 }
 

@@ -135,7 +135,7 @@ fn new_keys_change_neither_the_plan_nor_its_pins() {
     let (shown, again) = (site.world.plan().unwrap(), site.world.plan().unwrap());
     assert_ne!(shown.hosts[0].node_toml, again.hosts[0].node_toml);
     assert!(!again.exceeds(&shown));
-    assert_eq!((text(&again), &again.pins), (text(&shown), &shown.pins));
+    assert_eq!((text(&again), &again.input_digests), (text(&shown), &shown.input_digests));
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn supplied_certificates_need_their_keys_only_for_installation() {
     let mut site = Site::with_supplied_certificates();
     let saved = site.world.plan().unwrap();
     site.write_files(2, &site.issue(2, 340));
-    assert_eq!(site.up("ann").changes_since(&saved.pins), ["node.toml of n2"]);
+    assert_eq!(site.up("ann").changes_since(&saved.input_digests), ["node.toml of n2"]);
     assert!(text(&site.world.plan().unwrap()).contains("n2.pem, then run `paxosctl up`"));
     fs::remove_file(site.path("n1.key")).unwrap();
     site.write_files(2, &site.issue(2, 0));

@@ -61,7 +61,8 @@ impl Case {
         let setup = render::setup(&world.inventory, host);
         let mut current = deployment("a", "");
         current.setup = setup.name();
-        let mark = digest::of_bytes(role::settings::mark(&world.inventory, host).as_bytes());
+        let mark =
+            digest::of_bytes(role::settings::owner_marker(&world.inventory, host).as_bytes());
         let mut facts = Facts {
             files: [(layout::COMPANION.to_owned(), mark)].into(),
             data: Data::Identity(identity(host.id)),
@@ -166,7 +167,7 @@ impl Case {
             }
             RiskKind::UndoStop => {
                 stop(self.facts());
-                self.facts().supervisor.is_held = true;
+                self.facts().supervisor.is_held_stopped = true;
             }
         }
     }
@@ -189,7 +190,7 @@ impl Case {
             // A rollback includes gateways and the monitor only if hosts are selected explicitly,
             // for example with `-l`.
             has_selection: matches!(operation, Operation::RollBack),
-            named: &[],
+            named_hosts: &[],
             operator: "ann".to_owned(),
             is_recorded: false,
             is_dry_run: false,

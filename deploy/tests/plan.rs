@@ -160,7 +160,7 @@ fn plan_is_still_valid_after_a_host_has_restarted_its_node() {
     // The host restarted the node, so only its process id differs. The saved plan stays valid.
     let mut restarted = World::running();
     restarted.of(2).process.as_mut().unwrap().pid = 7;
-    assert!(restarted.plan().unwrap().changes_since(&before.pins).is_empty());
+    assert!(restarted.plan().unwrap().changes_since(&before.input_digests).is_empty());
 }
 
 /// The user confirmed a restart with a new release. The node then crashes, and the restart becomes
@@ -423,7 +423,7 @@ fn unreachable_host_is_skipped_but_not_in_a_new_cluster() {
 #[test]
 fn saved_plan_names_the_hosts_that_have_changed() {
     let mut world = World::running();
-    let saved = world.plan().unwrap().pins;
+    let saved = world.plan().unwrap().input_digests;
     assert!(world.plan().unwrap().changes_since(&saved).is_empty());
     world.of(2).process = None;
     world.inventory.text.push('\n');
@@ -495,7 +495,7 @@ fn same_facts_same_plan() {
 fn new_agent_and_new_limits_are_deployed_unconfirmed() {
     let mut world = World::running();
     world.inventory.hosts[0].limits.memory_max = Some(300 << 20);
-    world.of(1).supervisor.limits_memory = true;
+    world.of(1).supervisor.can_limit_memory = true;
     world.of(2).offered_agent = "b".repeat(12);
     let plan = world.plan().unwrap();
     for (host, why) in plan.hosts.iter().zip(["its service definition changed", "a new paxos-host"])

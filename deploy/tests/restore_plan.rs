@@ -342,7 +342,7 @@ fn old_members_outside_the_inventory_are_found() {
     let text = format!("{text}[[host]]\nname = \"{outside}\"\nid = 4\naddress = \"10.0.0.14\"\n");
     world.of(2).previous_inventory = text;
     let names = |world: &World| {
-        let found = lost_members::outside(&world.inventory, &world.facts);
+        let found = lost_members::outside_inventory(&world.inventory, &world.facts);
         found.into_iter().map(|member| member.name).collect::<Vec<_>>()
     };
     assert_eq!(names(&world), [outside]);

@@ -90,7 +90,7 @@ fn restored_cluster_is_compared_with_the_previous_one() {
     let mut world = World::running();
     for found in world.facts.values_mut() {
         found.process = None;
-        found.supervisor.is_held = true;
+        found.supervisor.is_held_stopped = true;
     }
     world.inventory.security.clients = ClientSecurity::Open;
     let World { inventory, releases, facts } = &world;
@@ -143,7 +143,7 @@ fn held_node_starts_without_confirmation_only_if_named_or_by_start() {
     let shown = reviewed(&world, world.plan().unwrap());
     assert!(shown.risks.is_empty(), "it was stopped by `stop --all` or an interrupted `up`");
 
-    world.of(2).supervisor.is_held = true;
+    world.of(2).supervisor.is_held_stopped = true;
     let World { inventory, facts, .. } = &world;
     let mut plan = reviewed(&world, world.plan().unwrap());
     assert!(plan.risks.first().unwrap().remedy.contains("`-n n1,n3`"));

@@ -21,10 +21,10 @@ pub(crate) fn read(
 ) -> Alerts {
     let environment = table.parsed("environment", |text| Ok(resolve(text)));
     let receivers = Receivers {
-        webhook: table.parsed("webhook", url),
-        slack: table.parsed("slack", variable),
+        webhook: table.parsed("webhook", parse_url),
+        slack: table.parsed("slack", parse_variable),
         mail: table.table("mail", read_mail).flatten(),
-        heartbeat: table.parsed("heartbeat", url),
+        heartbeat: table.parsed("heartbeat", parse_url),
     };
     let reject = |message: &str, hint: &str| {
         table.findings.add(Problem::error(&table.content.span, message).hint(hint));
@@ -57,7 +57,7 @@ fn read_mail(table: &Section<'_>) -> Option<Mail> {
     let from = table.parsed("from", mail_address);
     let server = table.parsed("server", smtp_server);
     let user = table.parsed("user", |text| Ok(text.to_owned()));
-    let password = table.parsed("password", variable);
+    let password = table.parsed("password", parse_variable);
     if user.is_some() || password.is_some() {
         table.require(&["user", "password"]);
     }
@@ -81,7 +81,7 @@ fn smtp_server(text: &str) -> Parsed<String> {
 }
 
 /// Parses an environment variable reference of the form `$NAME`.
-fn variable(text: &str) -> Parsed<Setting> {
+fn parse_variable(text: &str) -> Parsed<Setting> {
     let is_name = |name: &&str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
@@ -91,9 +91,9 @@ fn variable(text: &str) -> Parsed<Setting> {
 
 /// Parses a URL or `$NAME`. A URL with credentials or a query string is rejected, because it
 /// usually contains a secret.
-fn url(text: &str) -> Parsed<Setting> {
+fn parse_url(text: &str) -> Parsed<Setting> {
     if text.contains(['$', '@', '?']) {
-        return variable(text);
+        return parse_variable(text);
     }
     if !is_url(text) {
         return Err("write a URL that starts with https:// or http://, or \"$NAME\"".to_owned());

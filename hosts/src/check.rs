@@ -25,21 +25,21 @@ struct HostWithSpans<'a> {
 
 impl<'a> HostWithSpans<'a> {
     /// Returns the value from the host's table, falling back to `[defaults]`.
-    fn written(&self, key: &str) -> Option<&'a Spanned> {
+    fn configured_value(&self, key: &str) -> Option<&'a Spanned> {
         self.table.get(key).or_else(|| self.defaults?.get(key))
     }
 
     /// Returns a setting's span in the inventory file. Falls back to the host table's span if the
     /// setting is absent.
     fn span(&self, key: &str) -> &'a Span {
-        &self.written(key).unwrap_or(self.table).span
+        &self.configured_value(key).unwrap_or(self.table).span
     }
 
     /// Returns a port setting's span in the inventory file. Falls back to the host table's span if
     /// the setting is missing or invalid, because the host then uses the default port.
     fn port_span(&self, key: &str, port: u16) -> &'a Span {
         let is_port = |item: &&Spanned| matches!(item.value, Value::Integer(n) if n == port.into());
-        &self.written(key).filter(is_port).unwrap_or(self.table).span
+        &self.configured_value(key).filter(is_port).unwrap_or(self.table).span
     }
 
     fn advertise_span(&self) -> &'a Span {
@@ -47,7 +47,7 @@ impl<'a> HostWithSpans<'a> {
     }
 
     fn is_voter(&self) -> bool {
-        self.host.votes()
+        self.host.is_voter()
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     let nodes = &hosts[..draft.inventory.hosts.len()];
     check_loopback(draft, nodes, findings);
     check_scrape_interval(draft, findings);
-    if !draft.incomplete {
+    if !draft.is_incomplete {
         check_voters(nodes, findings);
         check_spread(draft, findings);
     }
@@ -78,21 +78,21 @@ fn hosts_with_spans<'a>(draft: &'a Draft<'a>) -> Vec<HostWithSpans<'a>> {
 fn check_names_and_ids(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     let mut names: BTreeMap<&str, &HostWithSpans<'_>> = BTreeMap::new();
     let mut ids: BTreeMap<u32, &HostWithSpans<'_>> = BTreeMap::new();
-    let free_id = hosts.iter().map(|this| this.host.id).max().unwrap_or(0).saturating_add(1);
-    for this in hosts {
-        let host = this.host;
-        if let Some(first) = names.insert(&host.name, this) {
+    let free_id = hosts.iter().map(|entry| entry.host.id).max().unwrap_or(0).saturating_add(1);
+    for entry in hosts {
+        let host = entry.host;
+        if let Some(first) = names.insert(&host.name, entry) {
             let message = format!("two hosts have the name {}", host.name);
-            let problem = Problem::error(this.span("name"), message)
+            let problem = Problem::error(entry.span("name"), message)
                 .label("used again here")
                 .conflict(first.span("name"), "already used here");
             findings.add(problem);
         }
         if host.is_node()
-            && let Some(first) = ids.insert(host.id, this)
+            && let Some(first) = ids.insert(host.id, entry)
         {
             let message = format!("two hosts have the id {}", host.id);
-            let problem = Problem::error(this.span("id"), message)
+            let problem = Problem::error(entry.span("id"), message)
                 .label(format!("used again by {}", host.name))
                 .conflict(first.span("id"), format!("already used by {}", first.host.name))
                 .hint(format!("id {free_id} is free; never reuse the id of a removed host"));
@@ -102,12 +102,12 @@ fn check_names_and_ids(hosts: &[HostWithSpans<'_>], findings: &Findings) {
 }
 
 fn check_sockets(hosts: &[HostWithSpans<'_>], findings: &Findings) {
-    for this in hosts {
-        let Some(path) = this.host.socket() else { continue };
+    for entry in hosts {
+        let Some(path) = entry.host.socket() else { continue };
         let bytes = path.as_os_str().len();
         if bytes > SOCKET_PATH_BYTES_MAX {
             let message = format!("the socket path {} is too long", path.display());
-            let problem = Problem::error(this.span("socket"), message)
+            let problem = Problem::error(entry.span("socket"), message)
                 .label(format!(
                     "it is {bytes} bytes long, but Linux allows at most {SOCKET_PATH_BYTES_MAX}"
                 ))
@@ -119,39 +119,39 @@ fn check_sockets(hosts: &[HostWithSpans<'_>], findings: &Findings) {
 
 /// Reports ports that one host uses twice, or that two hosts share.
 fn check_ports(hosts: &[HostWithSpans<'_>], findings: &Findings) {
-    for (position, this) in hosts.iter().enumerate() {
-        let own_ports = this.host.ports();
+    for (position, entry) in hosts.iter().enumerate() {
+        let own_ports = entry.host.ports();
         for (index, (key, port)) in own_ports.iter().enumerate() {
             if let Some((other, _)) = own_ports[..index].iter().find(|(_, other)| other == port) {
-                let message = format!("host {} uses port {port} twice", this.host.name);
-                let problem = Problem::error(this.span(key), message)
+                let message = format!("host {} uses port {port} twice", entry.host.name);
+                let problem = Problem::error(entry.span(key), message)
                     .label(format!("as {key}"))
-                    .conflict(this.span(other), format!("as {other}"));
+                    .conflict(entry.span(other), format!("as {other}"));
                 findings.add(problem);
             }
         }
         for other in &hosts[..position] {
-            port_conflict(this, other, findings);
+            check_port_conflict(entry, other, findings);
         }
     }
 }
 
 /// Reports ports that two hosts would both use at the same address.
-fn port_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &Findings) {
-    let (host, earlier) = (this.host, other.host);
+fn check_port_conflict(entry: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &Findings) {
+    let (host, earlier) = (entry.host, other.host);
     let is_one_machine = host.shares_machine_with(earlier) && host.listen_overlaps(earlier);
     if !is_same_address(&host.advertise, &earlier.advertise) && !is_one_machine {
         return;
     }
-    let clashing = host.shared_ports(earlier);
-    let Some((key, other_key, port)) = clashing.first() else { return };
+    let conflicts = host.shared_ports(earlier);
+    let Some((key, other_key, port)) = conflicts.first() else { return };
     // Point the error at both port settings. If both come from the same line in `[defaults]`, point
     // it at the two addresses instead.
-    let mut spans = [this.port_span(key, *port), other.port_span(other_key, *port)];
+    let mut spans = [entry.port_span(key, *port), other.port_span(other_key, *port)];
     if spans[0] == spans[1] {
-        spans = [this.span("address"), other.span("address")];
+        spans = [entry.span("address"), other.span("address")];
     }
-    let numbers: Vec<String> = clashing.iter().map(|(.., port)| port.to_string()).collect();
+    let numbers: Vec<String> = conflicts.iter().map(|(.., port)| port.to_string()).collect();
     let message = format!(
         "hosts {} and {} would both listen on port {} of {}",
         earlier.name,
@@ -163,7 +163,7 @@ fn port_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: 
     let keys = if host.is_node() {
         "client_port, peer_port and http_port".to_owned()
     } else {
-        Vec::from_iter(clashing.iter().map(|(key, ..)| *key)).join(" and ")
+        Vec::from_iter(conflicts.iter().map(|(key, ..)| *key)).join(" and ")
     };
     let problem = Problem::error(spans[0], message)
         .label(host.name.clone())
@@ -177,15 +177,15 @@ fn port_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: 
 
 /// Reports overlapping directories, within a host or between hosts on the same machine.
 fn check_dirs(hosts: &[HostWithSpans<'_>], findings: &Findings) {
-    for (position, this) in hosts.iter().enumerate() {
-        let host = this.host;
+    for (position, entry) in hosts.iter().enumerate() {
+        let host = entry.host;
         // `deploy_dir` must not be inside the data directory, because `destroy` deletes that
         // directory entirely.
         if host.deploy_dir.starts_with(&host.data_dir) {
             let message = format!("host {}: deploy_dir is inside data_dir", host.name);
-            let problem = Problem::error(this.span("deploy_dir"), message)
+            let problem = Problem::error(entry.span("deploy_dir"), message)
                 .label(host.deploy_dir.display().to_string())
-                .conflict(this.span("data_dir"), host.data_dir.display().to_string())
+                .conflict(entry.span("data_dir"), host.data_dir.display().to_string())
                 .hint(
                     "use separate directories, or removing the data would also remove the binaries",
                 );
@@ -193,15 +193,15 @@ fn check_dirs(hosts: &[HostWithSpans<'_>], findings: &Findings) {
         }
         for other in &hosts[..position] {
             if host.shares_machine_with(other.host) {
-                dir_conflict(this, other, findings);
+                check_dir_conflict(entry, other, findings);
             }
         }
     }
 }
 
 /// Reports an error if two hosts on the same machine have identical or nested directories.
-fn dir_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &Findings) {
-    for (key, own) in named_dirs(this.host) {
+fn check_dir_conflict(entry: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &Findings) {
+    for (key, own) in named_dirs(entry.host) {
         for (other_key, theirs) in named_dirs(other.host) {
             let relation = match (own.starts_with(theirs), theirs.starts_with(own)) {
                 (true, true) => "is",
@@ -211,16 +211,16 @@ fn dir_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &
             };
             let message = format!(
                 "on the same machine, {key} of {} {relation} {other_key} of {}",
-                this.host.name, other.host.name
+                entry.host.name, other.host.name
             );
-            let mut spans = [this.span(key), other.span(other_key)];
+            let mut spans = [entry.span(key), other.span(other_key)];
             if spans[0] == spans[1] {
-                spans = [&this.table.span, &other.table.span];
+                spans = [&entry.table.span, &other.table.span];
             }
             let problem = Problem::error(spans[0], message)
                 .label(own.display().to_string())
                 .conflict(spans[1], theirs.display().to_string())
-                .hint(format!("use different directories for {}", this.host.name));
+                .hint(format!("use different directories for {}", entry.host.name));
             findings.add(problem);
         }
     }
@@ -232,8 +232,8 @@ fn named_dirs(host: &Host) -> [(&'static str, &Path); 2] {
 
 /// If any node is on another machine, rejects loopback addresses and peer connections without TLS.
 fn check_loopback(draft: &Draft<'_>, hosts: &[HostWithSpans<'_>], findings: &Findings) {
-    let local = hosts.iter().find(|this| this.host.is_loopback());
-    let Some(remote) = hosts.iter().find(|this| !this.host.is_loopback()) else { return };
+    let local = hosts.iter().find(|entry| entry.host.is_loopback());
+    let Some(remote) = hosts.iter().find(|entry| !entry.host.is_loopback()) else { return };
     let remote = remote.advertise_span();
     if let Some(local) = local {
         let name = &local.host.name;
@@ -265,9 +265,9 @@ fn check_loopback(draft: &Draft<'_>, hosts: &[HostWithSpans<'_>], findings: &Fin
 /// reported only once.
 fn check_identity_files(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     let mut seen: BTreeSet<(&Path, usize)> = BTreeSet::new();
-    for this in hosts {
-        let Some(path) = this.host.ssh.identity_file.as_deref() else { continue };
-        let span = this.span("ssh.identity_file");
+    for entry in hosts {
+        let Some(path) = entry.host.ssh.identity_file.as_deref() else { continue };
+        let span = entry.span("ssh.identity_file");
         if !seen.insert((path, span.start)) {
             continue;
         }
@@ -319,8 +319,8 @@ fn check_scrape_interval(draft: &Draft<'_>, findings: &Findings) {
 /// Rejects a cluster with no voters or too many. Warns about a single voter or an even number of
 /// voters.
 fn check_voters(hosts: &[HostWithSpans<'_>], findings: &Findings) {
-    let count = hosts.iter().filter(|this| this.is_voter()).count();
-    let Some(last_voter) = hosts.iter().rfind(|this| this.is_voter()) else {
+    let count = hosts.iter().filter(|entry| entry.is_voter()).count();
+    let Some(last_voter) = hosts.iter().rfind(|entry| entry.is_voter()) else {
         if let Some(first) = hosts.first() {
             let message = "no host is a voter, but the cluster needs at least one";
             let hint = "write role = \"voter\" for at least one host, preferably for three";

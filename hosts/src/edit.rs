@@ -63,8 +63,8 @@ fn find<'t>(text: &str, tree: &'t Spanned, name: &str) -> Result<&'t Spanned, Ed
     if tables.iter().any(|table| !text[table.span.clone()].starts_with("[[")) {
         return Err(EditError::Inline);
     }
-    let is_called = |table: &&Spanned| table.get("name").and_then(Spanned::as_str) == Some(name);
-    tables.iter().find(is_called).ok_or_else(|| EditError::Missing(name.to_owned()))
+    let has_name = |table: &&Spanned| table.get("name").and_then(Spanned::as_str) == Some(name);
+    tables.iter().find(has_name).ok_or_else(|| EditError::Missing(name.to_owned()))
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ impl JsonScan<'_> {
         let mut entries: Vec<(Key, Spanned)> = Vec::new();
         let mut names = std::collections::BTreeSet::new();
         self.at += 1;
-        while !self.closes(b'}') {
+        while !self.consume_closing_bracket(b'}') {
             let start = self.skip_space();
             let name = self.string();
             let span = start..self.at;
@@ -63,22 +63,22 @@ impl JsonScan<'_> {
     fn array(&mut self) -> Value {
         let mut items = Vec::new();
         self.at += 1;
-        while !self.closes(b']') {
+        while !self.consume_closing_bracket(b']') {
             items.push(self.value());
         }
         Value::Array(items)
     }
 
     /// Skips whitespace and a comma. If `bracket` comes next, skips it too and returns true.
-    fn closes(&mut self, bracket: u8) -> bool {
+    fn consume_closing_bracket(&mut self, bracket: u8) -> bool {
         self.skip_space();
         if self.text.as_bytes()[self.at] == b',' {
             self.at += 1;
             self.skip_space();
         }
-        let closes = self.text.as_bytes()[self.at] == bracket;
-        self.at += usize::from(closes);
-        closes
+        let is_closed = self.text.as_bytes()[self.at] == bracket;
+        self.at += usize::from(is_closed);
+        is_closed
     }
 
     /// Reads a string from its opening quote, and decodes its escapes.

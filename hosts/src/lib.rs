@@ -38,16 +38,16 @@ pub use validate::cluster_name;
 /// Reads the inventory at `path`. The path `-` means standard input.
 pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
     let path = path.as_ref();
-    let here = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
+    let current_dir = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
     let (read, origin, directory) = if path == Path::new("-") {
-        (std::io::read_to_string(std::io::stdin()), "stdin".to_owned(), here)
+        (std::io::read_to_string(std::io::stdin()), "stdin".to_owned(), current_dir)
     } else {
-        let directory = here.join(path.parent().unwrap_or(&here));
+        let directory = current_dir.join(path.parent().unwrap_or(&current_dir));
         (std::fs::read_to_string(path), path.display().to_string(), directory)
     };
     match read {
         Ok(text) => parse(&text, &origin, &directory),
-        Err(error) => Err(unreadable(&origin, &error)),
+        Err(error) => Err(read_error(&origin, &error)),
     }
 }
 
@@ -56,7 +56,7 @@ pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
 pub fn parse(text: &str, origin: &str, directory: &Path) -> Result<Inventory, Problems> {
     // Some editors write a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
-    let root = tree(text).map_err(|errors| Problems::new(origin, text, errors))?;
+    let root = parse_tree(text).map_err(|errors| Problems::new(origin, text, errors))?;
     let findings = Findings::default();
     let read = |root: &Section<'_>| {
         let draft = read::read(root, directory);
@@ -72,19 +72,19 @@ pub fn parse(text: &str, origin: &str, directory: &Path) -> Result<Inventory, Pr
 /// names, ids and addresses, because that host may be compromised. The copy is not validated,
 /// because it may describe an earlier state of the cluster.
 pub fn hosts_from_saved_copy(text: &str) -> Vec<Host> {
-    let Ok(root) = tree(text) else { return Vec::new() };
+    let Ok(root) = parse_tree(text) else { return Vec::new() };
     let findings = Findings::default();
     let read = |root: &Section<'_>| read::read(root, Path::new("/")).inventory.hosts;
     let hosts = Section::read("the inventory", &root, &findings, read).unwrap_or_default();
     hosts.into_iter().map(|host| Host { ssh: Ssh::new("/dev/null".into()), ..host }).collect()
 }
 
-fn tree(text: &str) -> Result<Spanned, Vec<Problem>> {
+fn parse_tree(text: &str) -> Result<Spanned, Vec<Problem>> {
     // A TOML document never starts with a brace, so this must be JSON.
     if text.trim_start().starts_with('{') { json::parse(text) } else { spanned::parse(text) }
 }
 
-fn unreadable(origin: &str, error: &std::io::Error) -> Problems {
+fn read_error(origin: &str, error: &std::io::Error) -> Problems {
     let hint = if error.kind() == std::io::ErrorKind::NotFound {
         "specify another file with -i, or create one with `paxosctl init h1 h2 h3 > mine.toml`"
     } else {

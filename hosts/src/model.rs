@@ -264,12 +264,12 @@ impl Inventory {
     }
 
     pub fn voters(&self) -> impl Iterator<Item = &Host> {
-        self.hosts.iter().filter(|host| host.votes())
+        self.hosts.iter().filter(|host| host.is_voter())
     }
 
     /// Describes each setting that is less secure than its default, for display by `paxosctl up`
     /// and `paxosctl status`.
-    pub fn insecure(&self) -> Vec<&'static str> {
+    pub fn insecure_settings(&self) -> Vec<&'static str> {
         let mut exceptions = Vec::new();
         if !self.requires_auth() {
             exceptions
@@ -320,7 +320,7 @@ impl Host {
         self.role() == Role::Node
     }
 
-    pub fn votes(&self) -> bool {
+    pub fn is_voter(&self) -> bool {
         self.is_node() && self.member_role == MemberRole::Voter
     }
 
@@ -358,7 +358,7 @@ impl Host {
     pub fn http_listen(&self) -> IpAddr {
         match self.role_settings {
             RoleSettings::Node => self.listen,
-            RoleSettings::Gateway { .. } => listen_for(&self.advertise),
+            RoleSettings::Gateway { .. } => default_listen_address(&self.advertise),
             RoleSettings::Monitor(_) => Ipv4Addr::LOCALHOST.into(),
         }
     }
@@ -426,7 +426,7 @@ pub fn is_loopback(address: &str) -> bool {
 /// Returns a node's default listen address. If `advertise` is a loopback address, that is used.
 /// Otherwise the node listens on all addresses, because `advertise` may belong to a router that
 /// forwards the connections.
-pub(crate) fn listen_for(advertise: &str) -> IpAddr {
+pub(crate) fn default_listen_address(advertise: &str) -> IpAddr {
     match advertise.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => ip,
         Ok(IpAddr::V6(_)) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
@@ -437,7 +437,7 @@ pub(crate) fn listen_for(advertise: &str) -> IpAddr {
 
 /// Resolves a local path. `~` is the home directory, and relative paths are resolved against
 /// `directory`.
-pub(crate) fn local_path(text: &str, directory: &Path) -> PathBuf {
+pub(crate) fn resolve_local_path(text: &str, directory: &Path) -> PathBuf {
     match (text.strip_prefix("~/"), std::env::var_os("HOME")) {
         (Some(rest), Some(home)) => PathBuf::from(home).join(rest),
         _ => directory.join(text),

@@ -13,7 +13,7 @@ use config::{Problem, Problems, Role};
 
 use crate::model::{
     Alerts, Binary, Cluster, ConfigChoice, Guard, Host, Inventory, Limits, Monitor, Monitoring,
-    RoleSettings, Ssh, Supervisor, listen_for, local_path,
+    RoleSettings, Ssh, Supervisor, default_listen_address, resolve_local_path,
 };
 use crate::{alerts, backup, tls, validate};
 
@@ -25,7 +25,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) tables: Vec<&'a Spanned>,
     /// True if a host is missing from `inventory` because its table is invalid. Checks that count
     /// hosts are then skipped.
-    pub(crate) incomplete: bool,
+    pub(crate) is_incomplete: bool,
 }
 
 const PORT: RangeInclusive<i128> = 1..=65_535;
@@ -62,7 +62,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     set(&mut inventory.cluster, root.table("cluster", |table| read_cluster(table, directory)));
     let mut defaults = default_host(directory);
     root.table("defaults", |table| {
-        read_settings(table, &mut defaults);
+        read_node_settings(table, &mut defaults);
         table.table("ssh", |ssh| {
             set(&mut inventory.max_parallel, ssh.integer("max_parallel", 1..=64));
             read_ssh(ssh, &mut defaults.ssh, directory);
@@ -75,7 +75,8 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     });
     root.table("security", |table| {
         inventory.security = config::Security::read(table);
-        let read_tls = |table: &Section<'_>| tls::read(table, |text| local_path(text, directory));
+        let read_tls =
+            |table: &Section<'_>| tls::read(table, |text| resolve_local_path(text, directory));
         inventory.tls = table.table("tls", read_tls).flatten();
     });
     let mut monitor = None;
@@ -87,11 +88,13 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
             |table: &Section<'a>| Some((read_monitor(table, &defaults, directory)?, table.content));
         monitor = table.table("host", read).flatten();
         let settings = monitor.as_ref().and_then(|(host, _)| host.monitor());
-        let read =
-            |table: &Section<'_>| alerts::read(table, settings, |text| local_path(text, directory));
+        let read = |table: &Section<'_>| {
+            alerts::read(table, settings, |text| resolve_local_path(text, directory))
+        };
         set(&mut inventory.monitoring.alerts, table.table("alerts", read));
     });
-    let read_backup = |table: &Section<'_>| backup::read(table, |text| local_path(text, directory));
+    let read_backup =
+        |table: &Section<'_>| backup::read(table, |text| resolve_local_path(text, directory));
     inventory.backup = root.table("backup", read_backup).flatten();
     let lists = [("host", HOSTS_MAX), ("gateway", GATEWAYS_MAX)];
     for (list, key, count_max) in lists.map(|(key, count_max)| (root.get(key), key, count_max)) {
@@ -101,12 +104,12 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
         let message = format!("an inventory can have at most {count_max} {key}s");
         let problem = Problem::error(&first_surplus.span, message);
         root.findings.add(problem.hint("use a separate inventory for each cluster"));
-        return Draft { inventory, root: root.content, tables: Vec::new(), incomplete: true };
+        return Draft { inventory, root: root.content, tables: Vec::new(), is_incomplete: true };
     }
     let hosts = root.tables("host", |table| {
         read_host(table, &defaults, directory).map(|host| (host, table.content))
     });
-    let incomplete = hosts.iter().any(Option::is_none);
+    let is_incomplete = hosts.iter().any(Option::is_none);
     let (hosts, mut tables): (_, Vec<_>) = hosts.into_iter().flatten().unzip();
     inventory.hosts = hosts;
 
@@ -128,7 +131,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
         inventory.services.push(host);
         tables.push(table);
     }
-    Draft { inventory, root: root.content, tables, incomplete }
+    Draft { inventory, root: root.content, tables, is_incomplete }
 }
 
 fn read_cluster(table: &Section<'_>, directory: &Path) -> Cluster {
@@ -138,14 +141,14 @@ fn read_cluster(table: &Section<'_>, directory: &Path) -> Cluster {
     set(&mut cluster.config, table.parsed("config", |text| config_choice(text, directory)));
     set(
         &mut cluster.binary,
-        table.parsed("binary", |text| Ok(Binary::File(local_path(text, directory)))),
+        table.parsed("binary", |text| Ok(Binary::File(resolve_local_path(text, directory)))),
     );
     cluster
 }
 
 fn config_choice(text: &str, directory: &Path) -> Result<ConfigChoice, String> {
     if config::is_path(text) {
-        return Ok(ConfigChoice::File(local_path(text, directory)));
+        return Ok(ConfigChoice::File(resolve_local_path(text, directory)));
     }
     word(text).map(ConfigChoice::Preset).map_err(|_| {
         "write the name of a preset, or the path of a TOML file relative to the inventory"
@@ -178,28 +181,28 @@ fn default_host(directory: &Path) -> Host {
 /// Returns the defaults for a gateway or monitor. It inherits `ssh` and `supervisor` from
 /// `[defaults]`, and its directories are siblings of the default node directories.
 fn default_service(defaults: &Host, cluster: &str, kind: &str) -> Host {
-    let beside = |path: &Path| {
+    let sibling_dir = |path: &Path| {
         let name = path.file_name().unwrap_or_default().display();
         path.with_file_name(format!("{name}-{cluster}-{kind}"))
     };
     Host {
         listen: Ipv4Addr::LOCALHOST.into(),
-        deploy_dir: beside(&defaults.deploy_dir),
-        data_dir: beside(&defaults.data_dir),
+        deploy_dir: sibling_dir(&defaults.deploy_dir),
+        data_dir: sibling_dir(&defaults.data_dir),
         limits: Limits::default(),
         ..defaults.clone()
     }
 }
 
 /// Reads the settings that are allowed both in `[defaults]` and in a host's table.
-fn read_settings(table: &Section<'_>, host: &mut Host) {
+fn read_node_settings(table: &Section<'_>, host: &mut Host) {
     set(&mut host.client_port, table.integer("client_port", PORT));
     set(&mut host.peer_port, table.integer("peer_port", PORT));
-    read_service(table, host);
+    read_common_settings(table, host);
 }
 
 /// Reads the settings that nodes, gateways and monitors have in common.
-fn read_service(table: &Section<'_>, host: &mut Host) {
+fn read_common_settings(table: &Section<'_>, host: &mut Host) {
     set(&mut host.http_port, table.integer("http_port", PORT));
     set(&mut host.deploy_dir, table.parsed("deploy_dir", validate::host_dir));
     set(&mut host.data_dir, table.parsed("data_dir", validate::host_dir));
@@ -212,7 +215,7 @@ fn read_service(table: &Section<'_>, host: &mut Host) {
 
 /// Overrides fields in `ssh` with any values that the table sets.
 fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, directory: &Path) {
-    let path = |key| table.parsed(key, |text| Ok(local_path(text, directory)));
+    let path = |key| table.parsed(key, |text| Ok(resolve_local_path(text, directory)));
     set(&mut ssh.user, table.parsed("user", validate::login).map(Some));
     set(&mut ssh.port, table.integer("port", PORT).map(Some));
     set(&mut ssh.identity_file, path("identity_file").map(Some));
@@ -237,11 +240,11 @@ fn read_host(table: &Section<'_>, defaults: &Host, directory: &Path) -> Option<H
     let mut host = defaults.clone();
     set(&mut host.member_role, table.word("role"));
     host.labels = read_labels(table);
-    read_settings(table, &mut host);
+    read_node_settings(table, &mut host);
     table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, directory));
     let (name, id, address) = (name?, id?, address?);
     let advertise = advertise.unwrap_or_else(|| address.clone());
-    let listen = listen.unwrap_or_else(|| listen_for(&advertise));
+    let listen = listen.unwrap_or_else(|| default_listen_address(&advertise));
     Some(Host { name, id, address, advertise, listen, ..host })
 }
 
@@ -254,7 +257,7 @@ fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, directory: &Path
     set(&mut host.name, table.parsed("name", validate::host_name));
     set(&mut host.listen, table.parsed("listen", ip));
     host.labels = read_labels(table);
-    read_service(table, &mut host);
+    read_common_settings(table, &mut host);
     table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, directory));
     host.address = address?;
     host.advertise = advertise.unwrap_or_else(|| host.address.clone());

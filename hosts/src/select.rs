@@ -72,15 +72,15 @@ impl Inventory {
         }
         let hosts: Vec<&Host> = self.all_hosts().filter(|host| selection.matches(host)).collect();
         if hosts.is_empty() {
-            return Err(self.nothing_selected(selection));
+            return Err(self.no_match_error(selection));
         }
         Ok(hosts)
     }
 
     /// Returns the error for labels that match no host. Its hint lists the labels that exist.
-    fn nothing_selected(&self, selection: &Selection) -> SelectionError {
+    fn no_match_error(&self, selection: &Selection) -> SelectionError {
         let pair = |(key, value): (&String, &String)| format!("{key}={value}");
-        let wanted: Vec<String> = selection.labels.iter().map(|(k, v)| pair((k, v))).collect();
+        let requested: Vec<String> = selection.labels.iter().map(|(k, v)| pair((k, v))).collect();
         let among = if selection.names.is_empty() {
             String::new()
         } else {
@@ -89,7 +89,7 @@ impl Inventory {
         let known_labels: BTreeSet<String> =
             self.all_hosts().flat_map(|host| host.labels.iter().map(pair)).collect();
         SelectionError {
-            message: format!("no host has {}{among} in {}", wanted.join(" and "), self.origin),
+            message: format!("no host has {}{among} in {}", requested.join(" and "), self.origin),
             hint: if known_labels.is_empty() {
                 "no host has a label: write labels = { zone = \"a\" } under [[host]]".to_owned()
             } else {

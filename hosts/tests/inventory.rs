@@ -101,7 +101,7 @@ fn omitted_keys_get_defaults() {
         (2, "10.0.0.12", "10.0.0.12")
     );
     assert_eq!(host.listen, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    assert!(host.votes());
+    assert!(host.is_voter());
     assert_eq!(host.client_endpoint(), "10.0.0.12:6379");
     assert_eq!(host.peer_endpoint(), "10.0.0.12:7380");
     assert_eq!(host.http_endpoint(), "10.0.0.12:7381");

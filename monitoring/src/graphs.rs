@@ -25,7 +25,7 @@ pub struct Point {
 impl Point {
     /// Builds a graph point from a node's status. The point is empty if the node is stuck or has no
     /// leader, because its values are then stale.
-    fn of(status: &NodeStatus) -> Point {
+    fn from_status(status: &NodeStatus) -> Point {
         if status.leader.is_none() || status.is_stuck() {
             return Point::default();
         }
@@ -36,7 +36,7 @@ impl Point {
         }
     }
 
-    fn highest(self, other: Point) -> Point {
+    fn fieldwise_max(self, other: Point) -> Point {
         Point {
             leader_changes: self.leader_changes.max(other.leader_changes),
             chosen_slot: self.chosen_slot.max(other.chosen_slot),
@@ -89,7 +89,7 @@ impl Recorder {
         }
         self.points.truncate(POINTS_MAX);
         self.newest_step = self.newest_step.max(step);
-        self.points[0] = self.points[0].highest(Point::of(status));
+        self.points[0] = self.points[0].fieldwise_max(Point::from_status(status));
     }
 }
 
@@ -100,7 +100,7 @@ pub fn merge(histories: &[Vec<Point>]) -> Vec<Point> {
     for points in histories {
         merged.resize(merged.len().max(points.len().min(POINTS_MAX)), Point::default());
         for (merged, point) in merged.iter_mut().zip(points) {
-            *merged = merged.highest(*point);
+            *merged = merged.fieldwise_max(*point);
         }
     }
     merged

@@ -164,8 +164,8 @@ impl ClusterStatus {
     /// Replaces the hint that suggests starting node `name` with `hint`. Used when the node is
     /// known to be unable to start.
     pub fn replace_start_hint(&mut self, name: &str, hint: Hint) {
-        if let Some(own) = self.hints.iter_mut().find(|it| it.suggests_starting(name)) {
-            *own = hint;
+        if let Some(existing) = self.hints.iter_mut().find(|it| it.suggests_starting(name)) {
+            *existing = hint;
         }
     }
 
@@ -199,14 +199,14 @@ impl fmt::Display for Health {
 }
 
 /// Evaluates the cluster's health. The resulting table rows are in the same order as `samples`.
-pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
+pub fn evaluate(samples: &[Sample], expectations: &Expectations) -> ClusterStatus {
     // Check for modified binaries before discarding other clusters' nodes. Otherwise a compromised
     // host could hide a modified binary by claiming to belong to another cluster.
-    let changed_binaries = samples.iter().filter_map(findings::modified_binary);
-    let samples = reject_other_clusters(samples, expect);
-    let view = View::new(&samples, expect);
+    let changed_binaries = samples.iter().filter_map(findings::check_modified_binary);
+    let samples = reject_other_clusters(samples, expectations);
+    let view = View::new(&samples, expectations);
     let rows: Vec<Row> = samples.iter().map(|sample| view.row(sample)).collect();
-    let contradictions = hints::contradictions(&view.statuses);
+    let contradictions = hints::find_contradictions(&view.statuses);
     let leader = view.acknowledged_leader();
     // A learner that has not caught up does not degrade the cluster.
     let is_ok =
@@ -241,14 +241,14 @@ pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let most_advanced = view.members().max_by_key(|status| status.applied_slot);
     ClusterStatus {
         schema_version: SCHEMA_VERSION,
-        cluster: expect.cluster.clone(),
+        cluster: expectations.cluster.clone(),
         verdict,
         up: view.statuses.len() + unreadable,
         unreadable,
         total,
         headroom,
         voters,
-        voters_missing: view.quorum.saturating_sub(view.voters_read()),
+        voters_missing: view.quorum.saturating_sub(view.readable_voter_count()),
         rejects_writes: leader.is_some() && worst == Severity::RejectsWrites,
         leader,
         leader_changes: view.statuses.iter().map(|status| status.leader_changes).max().unwrap_or(0),
@@ -257,7 +257,7 @@ pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
         store_limit_bytes: view.lowest_limit_bytes().unwrap_or(0),
         partial: view.statuses.len() < total,
         insecure: insecure.into_iter().cloned().collect(),
-        backup: Backups::of(&view.statuses),
+        backup: Backups::from_statuses(&view.statuses),
         rows,
         hints,
     }
@@ -265,14 +265,14 @@ pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
 
 /// Returns a copy of `samples` in which any node that belongs to another cluster has an error
 /// instead of a status.
-fn reject_other_clusters(samples: &[Sample], expect: &Expectations) -> Vec<Sample> {
+fn reject_other_clusters(samples: &[Sample], expectations: &Expectations) -> Vec<Sample> {
     let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
     let our_uuid = most_common(readings.map(|reading| &reading.status.cluster_uuid));
     let mut samples = samples.to_vec();
     for sample in &mut samples {
         let Ok(reading) = &sample.outcome else { continue };
         let NodeStatus { cluster, cluster_uuid, .. } = &reading.status;
-        let has_other_name = !expect.cluster.is_empty() && *cluster != expect.cluster;
+        let has_other_name = !expectations.cluster.is_empty() && *cluster != expectations.cluster;
         if has_other_name || our_uuid.as_ref().is_some_and(|our_uuid| our_uuid != cluster_uuid) {
             let text = format!(
                 "{}: responds as a node of cluster {cluster} ({cluster_uuid})",

@@ -23,21 +23,21 @@ pub struct Response {
 }
 
 /// Sends a GET request on a new connection, and gives up after `timeout`.
-pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Response> {
-    send(TcpStream::connect(address), request_for(path)?, within).await
+pub async fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response> {
+    send(TcpStream::connect(address), build_get_request(path)?, timeout).await
 }
 
 /// Like [`get`], for a node on this machine. Also uses the IP of `address` as the source address,
 /// because the node may not recognize the machine's other addresses as local.
-pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io::Result<Response> {
+pub async fn get_local(address: SocketAddr, path: &str, timeout: Duration) -> io::Result<Response> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind((address.ip(), 0).into())?;
-    send(socket.connect(address), request_for(path)?, within).await
+    send(socket.connect(address), build_get_request(path)?, timeout).await
 }
 
 /// Builds an HTTP/1.0 request, so that we can omit the `Host` header. A node rejects requests with
 /// an unrecognized `Host` name.
-fn request_for(path: &str) -> io::Result<Request<String>> {
+fn build_get_request(path: &str) -> io::Result<Request<String>> {
     Request::get(path).version(Version::HTTP_10).body(String::new()).map_err(io::Error::other)
 }
 
@@ -45,10 +45,10 @@ fn request_for(path: &str) -> io::Result<Request<String>> {
 pub async fn send<S: AsyncRead + AsyncWrite + Unpin>(
     connect: impl Future<Output = io::Result<S>>,
     request: Request<String>,
-    within: Duration,
+    timeout: Duration,
 ) -> io::Result<Response> {
-    let timeout_text = format!("no response within {} ms", within.as_millis());
-    let response = tokio::time::timeout(within, async { exchange(connect.await?, request).await });
+    let timeout_text = format!("no response within {} ms", timeout.as_millis());
+    let response = tokio::time::timeout(timeout, async { exchange(connect.await?, request).await });
     response.await.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, timeout_text)))
 }
 
@@ -58,12 +58,12 @@ async fn exchange(
     request: Request<String>,
 ) -> io::Result<Response> {
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(describe)?;
+    let (mut sender, connection) = handshake.await.map_err(to_io_error)?;
     let read_response = async {
-        let mut response = sender.send_request(request).await.map_err(describe)?;
+        let mut response = sender.send_request(request).await.map_err(to_io_error)?;
         let mut body = Vec::new();
         while let Some(frame) = response.frame().await {
-            body.extend_from_slice(&frame.map_err(describe)?.into_data().unwrap_or_default());
+            body.extend_from_slice(&frame.map_err(to_io_error)?.into_data().unwrap_or_default());
             if body.len() > RESPONSE_BYTES_MAX {
                 let text = "the response is too large to come from a node";
                 return Err(io::Error::new(ErrorKind::InvalidData, text));
@@ -76,7 +76,7 @@ async fn exchange(
     tokio::select! {
         biased;
         result = read_response => result,
-        Err(error) = drive(connection) => Err(describe(error)),
+        Err(error) = drive(connection) => Err(to_io_error(error)),
     }
 }
 
@@ -86,7 +86,7 @@ async fn drive<F: Future>(connection: F) -> F::Output {
     connection.await
 }
 
-fn describe(error: hyper::Error) -> io::Error {
+fn to_io_error(error: hyper::Error) -> io::Error {
     if error.is_parse() {
         return io::Error::new(ErrorKind::InvalidData, "the response is not HTTP");
     }

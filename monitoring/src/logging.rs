@@ -20,18 +20,18 @@ pub use log_limiter::LogLimiter;
 /// start with `node`. If several rules match a target, the one with the longest name applies.
 ///
 /// [`Targets`] can parse this syntax too, but it mistakes a misspelled level for a target name.
-pub fn filter(text: &str) -> Result<Targets, String> {
+pub fn parse_filter(text: &str) -> Result<Targets, String> {
     let mut filter = Targets::new().with_default(LevelFilter::ERROR);
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         filter = match word.split_once('=') {
-            None => filter.with_default(level(word)?),
-            Some((target, word)) => filter.with_target(target.trim(), level(word)?),
+            None => filter.with_default(parse_level(word)?),
+            Some((target, word)) => filter.with_target(target.trim(), parse_level(word)?),
         };
     }
     Ok(filter)
 }
 
-fn level(word: &str) -> Result<LevelFilter, String> {
+fn parse_level(word: &str) -> Result<LevelFilter, String> {
     let known = ["off", "error", "warn", "info", "debug", "trace"];
     let word = word.trim().to_ascii_lowercase();
     let level = known.contains(&word.as_str()).then(|| word.parse().ok()).flatten();
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn longest_matching_target_wins() {
-        let filter = filter("info, node=debug,node::peers=off").unwrap();
+        let filter = parse_filter("info, node=debug,node::peers=off").unwrap();
         for (target, level, expect) in [
             ("journal", Level::INFO, true),
             ("journal", Level::DEBUG, false),
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn errors_are_written_unless_they_are_turned_off() {
-        let allows = |text| filter(text).unwrap().would_enable("paxos", &Level::ERROR);
+        let allows = |text| parse_filter(text).unwrap().would_enable("paxos", &Level::ERROR);
         assert!(allows("") && allows("node=trace") && !allows("off"));
     }
 
@@ -107,7 +107,7 @@ mod tests {
         let expect =
             "`loud` is not a log level; use off, error, warn, info, debug, trace, or TARGET=LEVEL";
         for text in ["loud", "info,node=loud"] {
-            assert_eq!(filter(text).unwrap_err(), expect);
+            assert_eq!(parse_filter(text).unwrap_err(), expect);
         }
     }
 
@@ -115,7 +115,7 @@ mod tests {
     fn events_become_lines_and_the_filter_can_be_changed() {
         let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         let file = Arc::new(File::options().append(true).open(&path).unwrap());
-        let set_filter = start(filter("info").unwrap(), Arc::clone(&file));
+        let set_filter = start(parse_filter("info").unwrap(), Arc::clone(&file));
         let take = || {
             let written = std::fs::read_to_string(&path).unwrap();
             file.set_len(0).unwrap();
@@ -127,7 +127,7 @@ mod tests {
             take()
         };
         assert_eq!(one_event(), "");
-        set_filter(filter("off,monitoring=debug").unwrap());
+        set_filter(parse_filter("off,monitoring=debug").unwrap());
         let line = one_event();
         let (date, text) = line.split_once(' ').unwrap();
         assert_eq!(text, "DEBUG lost 1 peer=\"n\\u{1b}[2J2\" slot=7\n");
@@ -135,7 +135,7 @@ mod tests {
         tracing::warn!(%name, "two\nlines");
         let line = take();
         assert!(line.ends_with(" WARN two\nlines name=n\\u{1b}[2J2\n"), "{line}");
-        set_filter(filter("info").unwrap());
+        set_filter(parse_filter("info").unwrap());
         assert_eq!(one_event(), "");
     }
 }

@@ -73,7 +73,7 @@ impl CommandLine {
         if let Ok(Some(status)) = child.try_wait() {
             return State::Exited(status);
         }
-        let address = local(self.listen).to_string();
+        let address = local_address(self.listen).to_string();
         match crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await {
             Ok(response) if response.code == 200 => State::Ready,
             _ => State::NotReady,
@@ -95,7 +95,7 @@ pub(crate) fn find_binary(binaries: &[&str]) -> Option<PathBuf> {
 
 /// Returns the address to use for connecting to `listen` from the same machine: a wildcard IP is
 /// replaced by loopback.
-pub fn local(listen: SocketAddr) -> SocketAddr {
+pub fn local_address(listen: SocketAddr) -> SocketAddr {
     match listen.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listen.port()).into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, listen.port()).into(),
@@ -155,15 +155,15 @@ pub(crate) fn replace_settings(
     files: &[(&str, &str)],
     replacements: &[(&str, String)],
 ) -> Vec<File> {
-    for (shipped, _) in replacements {
-        let is_there = files.iter().any(|(_, text)| text.contains(shipped));
-        assert!(is_there, "the files of this crate no longer contain `{shipped}`");
+    for (original, _) in replacements {
+        let is_present = files.iter().any(|(_, text)| text.contains(original));
+        assert!(is_present, "the files of this crate no longer contain `{original}`");
     }
     let mut replaced = Vec::new();
     for &(path, text) in files {
         let mut text = text.to_owned();
-        for (shipped, setting) in replacements {
-            text = text.replace(shipped, setting);
+        for (original, setting) in replacements {
+            text = text.replace(original, setting);
         }
         replaced.push(File { path: path.to_owned(), text });
     }
@@ -189,7 +189,7 @@ pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
 
 /// Returns the target file that makes Prometheus scrape its parent process, the monitor.
 pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
-    let groups = json!([{ "targets": [local(address)], "labels": { "cluster": cluster } }]);
+    let groups = json!([{ "targets": [local_address(address)], "labels": { "cluster": cluster } }]);
     File { path: MONITOR_TARGET.to_owned(), text: format!("{groups:#}\n") }
 }
 
@@ -210,8 +210,8 @@ fn target_groups_json(cluster: &str, name_label: &str, targets: &[ScrapeTarget])
 /// Returns the file that lists where Prometheus sends alerts. [`render`] does not produce this
 /// file, so that a later `paxosctl` command that specifies no Alertmanager does not overwrite the
 /// list and stop alert delivery.
-pub fn alertmanagers_file(all: &[Alertmanager]) -> File {
-    File { path: ALERTMANAGERS.to_owned(), text: alertmanager::to_json(all) }
+pub fn alertmanagers_file(alertmanagers: &[Alertmanager]) -> File {
+    File { path: ALERTMANAGERS.to_owned(), text: alertmanager::to_json(alertmanagers) }
 }
 
 /// Returns the Alertmanager addresses that the Prometheus in `dir` sends alerts to.

@@ -3,7 +3,7 @@
 
 mod terms;
 
-use api::format::{grouped, millis, used_percent};
+use api::format::{group_digits, millis, used_percent};
 use api::status::{Event, EventKind, NodeStatus, newest_configuration};
 use serde::Serialize;
 
@@ -97,7 +97,7 @@ const MEASURES: [Measure; 6] = [
     Measure {
         name: "slots behind",
         value: |row, _| row.lag_slots,
-        text: grouped,
+        text: group_digits,
         min_value: 1_000,
         factor: 4,
     },
@@ -132,7 +132,7 @@ const MEASURES: [Measure; 6] = [
     Measure {
         name: "restarts",
         value: |_, status| status.starts.checked_sub(1),
-        text: grouped,
+        text: group_digits,
         min_value: 4,
         factor: 4,
     },
@@ -144,12 +144,12 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
     let statuses: Vec<&NodeStatus> = samples.iter().filter_map(status_of).collect();
     let configuration = newest_configuration(statuses.iter().copied()).cloned().unwrap_or_default();
     let seen_from = statuses.iter().find(|status| status.id == own_id);
-    let expect = Expectations {
+    let expectations = Expectations {
         cluster: seen_from.map(|status| status.cluster.clone()).unwrap_or_default(),
         max_lag_slots: 0,
         voters: configuration.voters().map(|voter| voter.id).collect(),
     };
-    let cluster_status = health::evaluate(samples, &expect);
+    let cluster_status = health::evaluate(samples, &expectations);
     let mut hints: Vec<String> = cluster_status.hints.iter().map(ToString::to_string).collect();
     let mut meaning = cluster_status.verdict.meaning();
     if let Some(isolation_hint) = seen_from.and_then(|status| status.isolation.clone()) {
@@ -165,9 +165,9 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
         meaning,
         // Skip the first two headline segments (cluster name and verdict), which have their own
         // fields.
-        facts: cluster_status.facts().split_off(2),
+        facts: cluster_status.headline_segments().split_off(2),
         nodes: nodes(samples, &cluster_status.rows),
-        graphs: graphs_of(&cluster_status, &graphs::merge(histories)),
+        graphs: build_graphs(&cluster_status, &graphs::merge(histories)),
         graph_step_ms: graphs::STEP_MS,
         events,
         cluster: cluster_status.cluster,
@@ -179,7 +179,7 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
 
 /// Returns the page's three graphs, with current values from `cluster_status` and history from
 /// `points`.
-fn graphs_of(cluster_status: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
+fn build_graphs(cluster_status: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
     let graph = |name, text, value: fn(&Point) -> Option<u64>| Graph {
         name,
         text,
@@ -199,13 +199,13 @@ fn graphs_of(cluster_status: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
         }
         None => "-".to_owned(),
         Some((0, _)) => "0".to_owned(),
-        Some((slots, node)) => format!("{} ({node})", grouped(slots)),
+        Some((slots, node)) => format!("{} ({node})", group_digits(slots)),
     };
     vec![
-        graph("leader changes", grouped(cluster_status.leader_changes), |point| {
+        graph("leader changes", group_digits(cluster_status.leader_changes), |point| {
             point.leader_changes
         }),
-        graph("chosen slots", grouped(cluster_status.chosen_slot), |point| point.chosen_slot),
+        graph("chosen slots", group_digits(cluster_status.chosen_slot), |point| point.chosen_slot),
         Graph {
             begins_at_zero: true,
             ..graph("replication lag", largest_lag_text, |point| point.lag_slots)
@@ -245,7 +245,7 @@ impl Measure {
         let value = values[index];
         let others = values.iter().enumerate().filter(|(other, _)| *other != index);
         let others_max = others.filter_map(|(_, value)| *value).max();
-        let is_far_exceeded = |others_max: &u64| {
+        let is_outlier = |others_max: &u64| {
             value.is_some_and(|value| {
                 value >= self.min_value.max(others_max.saturating_mul(self.factor))
             })
@@ -253,7 +253,7 @@ impl Measure {
         Stat {
             name: self.name,
             text: value.map_or("-".to_owned(), self.text),
-            others: others_max.filter(is_far_exceeded).map(self.text),
+            others: others_max.filter(is_outlier).map(self.text),
         }
     }
 }

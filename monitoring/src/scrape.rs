@@ -68,18 +68,18 @@ async fn scrape(
     let address = &target.http;
     let http_timeout = if fallback.is_some() { deadlines.http } else { deadlines.http_only };
     let response = http::get(address, "/status", http_timeout).await;
-    let by_http = response
-        .map_err(|error| failure(address, &error))
+    let http_result = response
+        .map_err(|error| classify_error(address, &error))
         .and_then(|response| status_body(address, response));
-    let outcome = match (by_http, fallback) {
+    let outcome = match (http_result, fallback) {
         (Ok(body), _) => Reading::from_json(&target, &body, Via::Http),
         (Err(failure @ Failure::Loading(_)), _) | (Err(failure), None) => Err(failure),
         (Err(failure), Some(fallback)) => {
-            let by_ssh = timeout_at(start + deadlines.total, fallback(target.clone())).await;
+            let ssh_result = timeout_at(start + deadlines.total, fallback(target.clone())).await;
             let no_response = format!("no response within {} ms", deadlines.total.as_millis());
-            match by_ssh.unwrap_or(Err(Failure::NoResponse(no_response))) {
+            match ssh_result.unwrap_or(Err(Failure::NoResponse(no_response))) {
                 Ok(body) => Reading::from_json(&target, &body, Via::Ssh),
-                Err(by_ssh) => Err(failure.combine_with_ssh(by_ssh)),
+                Err(ssh_result) => Err(failure.combine_with_ssh(ssh_result)),
             }
         }
     };
@@ -87,7 +87,7 @@ async fn scrape(
 }
 
 /// Classifies the error of an HTTP request to the node at `address`.
-fn failure(address: &str, error: &io::Error) -> Failure {
+fn classify_error(address: &str, error: &io::Error) -> Failure {
     let text = error.to_string().to_lowercase();
     // Omit the OS error number.
     let reason = text.split(" (os error").next().unwrap_or_default();

@@ -71,7 +71,7 @@ fn run<T>(
 ) -> T {
     let process =
         identity::next_process(&config.data_dir, identity.owner()).expect("next process number");
-    identity::count_process(&config.data_dir, identity.owner(), &process)
+    identity::persist_start_count(&config.data_dir, identity.owner(), &process)
         .expect("record the start");
     let settings = ConnectionSettings {
         listen: config.listen.peer,

@@ -66,7 +66,7 @@ pub fn run(config: &NodeConfig, config_path: &Path) -> Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(job.await_turn())?;
     }
-    job.attempt()
+    job.attempt_backup()
 }
 
 /// Lowers the priority of this process and its children so that they do not slow down the node, and
@@ -95,8 +95,8 @@ impl Job<'_> {
     /// voter that sent it fails.
     async fn await_turn(&mut self) -> Result<()> {
         loop {
-            if let Some(own) = self.fetch_local_status().await {
-                let others = reports_of_others(&own).await;
+            if let Some(local_status) = self.fetch_local_status().await {
+                let others = fetch_peer_reports(&local_status).await;
                 let now_ms = clock::now().wall_ms;
                 let known = others.iter().chain([&self.report]).flat_map(|it| it.newest_at(now_ms));
                 let newest = known.max_by_key(|success| success.time_ms).cloned();
@@ -104,9 +104,10 @@ impl Job<'_> {
                     self.report.newest = newest;
                     self.save()?;
                 }
-                let voters: Vec<u32> = own.configuration.voters().map(|voter| voter.id).collect();
-                if own.cannot_serve.is_none()
-                    && rotation::is_due(now_ms, own.id, &voters, &self.report, &others)
+                let voters: Vec<u32> =
+                    local_status.configuration.voters().map(|voter| voter.id).collect();
+                if local_status.cannot_serve.is_none()
+                    && rotation::is_due(now_ms, local_status.id, &voters, &self.report, &others)
                 {
                     return Ok(());
                 }
@@ -123,7 +124,7 @@ impl Job<'_> {
 
     /// Sends one backup and saves the outcome. The start time is saved first, so that an attempt
     /// that crashes is not retried immediately.
-    fn attempt(&mut self) -> Result<()> {
+    fn attempt_backup(&mut self) -> Result<()> {
         let time_ms = clock::now().wall_ms;
         self.report.attempt_ms = time_ms;
         self.report.is_running = true;
@@ -175,16 +176,16 @@ impl Job<'_> {
 
     /// Returns a verified snapshot of the current data, and its length in bytes.
     fn snapshot(&self) -> Result<(File, u64)> {
-        let goal = self.await_ready()?.first_unchosen;
-        let (began, mut last_progress, mut percent) = (Instant::now(), Instant::now(), 0);
+        let target_slot = self.await_ready()?.first_unchosen;
+        let (started_at, mut last_progress, mut percent) = (Instant::now(), Instant::now(), 0);
         loop {
-            match self.call_admin::<Coverage>(&Request::Snapshot { below: goal }) {
-                Ok(Coverage { below, .. }) if below >= goal => {
+            match self.call_admin::<Coverage>(&Request::Snapshot { below: target_slot }) {
+                Ok(Coverage { below, .. }) if below >= target_slot => {
                     let dir = self.config.data_dir.join(SNAPSHOT_DIR);
                     let owner = disk::identity::load(self.config)?.owner();
-                    let (file, facts) = backup::open_checked(&dir, owner, Slot(below))
+                    let (file, snapshot_info) = backup::open_checked(&dir, owner, Slot(below))
                         .inspect_err(|_| admin::request_scrub(&self.config.data_dir))?;
-                    return Ok((file, facts.bytes));
+                    return Ok((file, snapshot_info.bytes));
                 }
                 Ok(coverage) if coverage.percent != percent => {
                     percent = coverage.percent;
@@ -197,10 +198,10 @@ impl Job<'_> {
                 _ => {}
             }
             // On a full disk, the node restarts the snapshot indefinitely.
-            if began.elapsed() > SNAPSHOT_TIMEOUT {
+            if started_at.elapsed() > SNAPSHOT_TIMEOUT {
                 break;
             }
-            pause(began);
+            pause(started_at);
         }
         bail!("the node did not finish its snapshot; its disk may be full")
     }
@@ -208,17 +209,17 @@ impl Job<'_> {
     /// Waits until the node is ready to serve clients, and returns its status. Only a ready node
     /// has up-to-date data: it can reach a quorum or a leader, and lags by a few seconds at most.
     fn await_ready(&self) -> Result<NodeStatus> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             let why_not = match self.call_admin::<NodeStatus>(&Request::Status) {
                 Ok(NodeStatus { cannot_serve: Some(why), .. }) => why,
                 Ok(status) => return Ok(status),
                 Err(error) => format!("{error:#}"),
             };
-            if began.elapsed() > READY_TIMEOUT {
+            if started_at.elapsed() > READY_TIMEOUT {
                 bail!("this node's data may be stale: {why_not}");
             }
-            pause(began);
+            pause(started_at);
         }
     }
 
@@ -230,23 +231,26 @@ impl Job<'_> {
 
 /// Fetches the other voters' reports on their latest backups. Voters that do not respond are
 /// omitted, which at worst causes an extra backup.
-async fn reports_of_others(own: &NodeStatus) -> Vec<Report> {
+async fn fetch_peer_reports(local_status: &NodeStatus) -> Vec<Report> {
     let target = |voter: &Member| Target {
         node: voter.name.clone(),
         id: voter.id,
         http: voter.http.clone(),
         ..Target::default()
     };
-    let others = own.configuration.voters().filter(|voter| voter.id != own.id);
+    let others = local_status.configuration.voters().filter(|voter| voter.id != local_status.id);
     let targets: Vec<Target> = others.map(target).collect();
     let deadlines = Deadlines::within(Duration::from_secs(1));
     let samples = scrape::scrape_all(&targets, deadlines, None).await;
     let statuses = samples.into_iter().filter_map(|sample| Some(sample.outcome.ok()?.status));
-    statuses.filter(|it| it.cluster_uuid == own.cluster_uuid).filter_map(|it| it.backup).collect()
+    statuses
+        .filter(|it| it.cluster_uuid == local_status.cluster_uuid)
+        .filter_map(|it| it.backup)
+        .collect()
 }
 
-fn pause(began: Instant) {
-    sleep((began.elapsed() / 2).clamp(PAUSE_MIN, PAUSE_MAX));
+fn pause(started_at: Instant) {
+    sleep((started_at.elapsed() / 2).clamp(PAUSE_MIN, PAUSE_MAX));
 }
 
 /// Writes a log line that shows up in `paxosctl logs`.

@@ -28,7 +28,7 @@ impl ClientTls {
 
     fn new(settings: &config::ClientTls) -> Result<ClientTls> {
         let chain = Chain::parse(&settings.certificate)?;
-        let own = chain.with_key(&Key::parse(&settings.key)?)?;
+        let certified_key = chain.with_key(&Key::parse(&settings.key)?)?;
         let mut provider = default_provider();
         // Omit P-384: it is the most expensive key exchange group, so an attacker would choose it
         // to waste CPU time.
@@ -36,7 +36,7 @@ impl ClientTls {
         let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified_key)));
         // Disable session resumption: Redis clients use long-lived connections, and unauthenticated
         // clients could fill the cache.
         server.session_storage = Arc::new(NoServerSessionStorage {});

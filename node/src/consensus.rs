@@ -132,7 +132,7 @@ pub struct Consensus {
     copy: Option<(RestoredState, bool)>,
     /// Whether memory is so full that further writes must wait until this node finishes its
     /// snapshot or catches up.
-    pub waits_for_memory: bool,
+    pub is_waiting_for_memory: bool,
     lag: Lag,
     /// When this node was last in contact with a leader that could commit this node's writes.
     contact_us: u64,
@@ -176,7 +176,7 @@ impl Consensus {
             leading: Leading::default(),
             throttle: None,
             copy: None,
-            waits_for_memory: false,
+            is_waiting_for_memory: false,
             lag: Lag::default(),
             contact_us: 0,
             is_stopping: false,
@@ -214,9 +214,9 @@ impl Consensus {
         for (give_ups, batch) in message.batches.drain(..) {
             self.own.add(now, give_ups, batch);
         }
-        self.rounds.wanted = message.round.take().or(self.rounds.wanted);
-        if std::mem::take(&mut message.wants_mark) {
-            self.want_entry();
+        self.rounds.requested = message.round.take().or(self.rounds.requested);
+        if std::mem::take(&mut message.wants_time_mark) {
+            self.request_entry();
         }
         if let Some(store) = message.store_copy.take() {
             self.take_store_copy(store);
@@ -224,10 +224,10 @@ impl Consensus {
     }
 
     /// Ensures that another entry is appended to the log, even if no client writes.
-    pub(crate) fn want_entry(&mut self) {
+    pub(crate) fn request_entry(&mut self) {
         match self.serves_as_leader() {
-            true => self.want_mark(),
-            false => self.own.want_entry(),
+            true => self.request_time_mark(),
+            false => self.own.request_entry(),
         }
     }
 
@@ -236,7 +236,7 @@ impl Consensus {
         // Propose a fresh timestamp, because the newly connected peer needs the current log time.
         // An idle leader proposes almost nothing, so the latest timestamp in the log may be old.
         if self.serves_as_leader() {
-            self.want_mark();
+            self.request_time_mark();
         }
         self.own.connected(peer);
         self.replica.connected(now, peer, &mut self.output);
@@ -275,7 +275,7 @@ impl Consensus {
     pub fn tick(&mut self, now: Now) {
         self.detect_pause(now);
         self.replica.set_wants_reports(self.report.has_listeners);
-        self.replica.set_store_lags(self.store_lags() || self.waits_for_memory);
+        self.replica.set_store_lags(self.store_lags() || self.is_waiting_for_memory);
         let stamp = rule!(
             HeartbeatIsStampedBeforeSending,
             now,
@@ -287,7 +287,7 @@ impl Consensus {
         self.forget_rounds_up_to(self.report.last_closed_round);
         self.check_own_batches(now);
         self.follow_wall_clocks(now);
-        self.mark_deadline(now);
+        self.request_time_mark_if_due(now);
         self.log.has_ticked = true;
     }
 
@@ -314,21 +314,21 @@ impl Consensus {
     /// log entry. After that entry, no entry from an earlier leader can take effect.
     fn serving_leader(&self, now: Now) -> Option<Ballot> {
         let ballot = self.log.order.ballot();
-        let serves = match self.replica.leading() {
+        let is_serving = match self.replica.leading() {
             Some(own) => own == ballot && self.serves_as_leader(),
             None => {
                 let leader = self.replica.working_leader(now).filter(|id| *id != self.replica.id());
                 leader.is_some() && self.replica.leader_ballot() == Some(ballot)
             }
         };
-        (serves && self.replica.has_store()).then_some(ballot)
+        (is_serving && self.replica.has_store()).then_some(ballot)
     }
 
     fn consensus_status(&self, now: Now) -> ConsensusStatus {
         let redirects = self.behaviour.redirect && self.replica.leading().is_none();
         // Clients must not be redirected to a dead leader (PITFALLS 39).
-        let working = redirects.then(|| self.replica.working_leader(now)).flatten();
-        let member = working.and_then(|leader| self.configuration().members.get(&leader));
+        let live_leader = redirects.then(|| self.replica.working_leader(now)).flatten();
+        let member = live_leader.and_then(|leader| self.configuration().members.get(&leader));
         ConsensusStatus {
             service: self.service(now),
             leader: self.replica.leader().or(self.to_data.consensus_status.leader),
@@ -336,7 +336,7 @@ impl Consensus {
             redirect_to: member.map(|member| member.client_address.clone()),
             disks_are_full: self.rejects_growth(),
             own_bytes_max: self.own_bytes_max(),
-            others_bytes_max: self.data_limit.of_others,
+            others_bytes_max: self.data_limit.peers_bytes_max,
             command_bytes_max: Some(self.command_bytes_max()),
             batch_bytes_max: self.batch_bytes_max(),
         }
@@ -376,10 +376,10 @@ impl Consensus {
         loop {
             self.send_batches(now);
             let proposed = self.propose(now);
-            let settled = self.process_output(now, effects);
-            let opened = self.start_leadership(now);
-            let asked = self.begin_round(now);
-            if !(proposed || settled || opened || asked) {
+            let processed_output = self.process_output(now, effects);
+            let started_leading = self.start_leadership(now);
+            let began_round = self.begin_round(now);
+            if !(proposed || processed_output || started_leading || began_round) {
                 break;
             }
         }

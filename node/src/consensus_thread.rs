@@ -32,7 +32,7 @@ use self::cluster_stats::ClusterStats;
 use self::fault_injection::Faults;
 use self::leadership_transfer::RequestedTransfer;
 use self::membership::Membership;
-pub use self::metrics::woke_up;
+pub use self::metrics::record_thread_wake;
 use self::shutdown::NodeShutdown;
 use self::status_tracker::StatusTracker;
 use crate::client_tls::ClientTls;
@@ -182,7 +182,7 @@ impl ConsensusThread {
             }
             Frame::States(states) => {
                 self.consensus.receive_states(from, states);
-                if self.consensus.divergence.has_wanted() {
+                if self.consensus.divergence.has_slots_to_send() {
                     self.send_states();
                 }
             }
@@ -202,17 +202,17 @@ impl ConsensusThread {
 
     /// Returns when the next tick is due. The event loop may run it earlier.
     fn next_tick_us(&self, now: Now) -> u64 {
-        let waits = self.requested_transfer.is_some()
+        let is_waiting = self.requested_transfer.is_some()
             || self.shutdown.is_under_way()
             || self.snapshots.is_under_way();
         let due_us = self.consensus.next_due_us(now).min(now.mono_us + TICK_US_MAX);
-        if waits { now.mono_us } else { due_us }
+        if is_waiting { now.mono_us } else { due_us }
     }
 
     fn on_tick(&mut self, now: Now) {
         self.tick_requested_transfer(now);
         self.transfer_before_stop(now);
-        self.limit_data(now);
+        self.update_memory_limits(now);
         let (state, replica) = (&self.log_writer.state, &self.consensus.replica);
         let can_accept = self.disk_full_policy.can_accept(state, replica, now)
             && !self.shutdown.declines_leadership(&self.consensus, now);
@@ -231,18 +231,18 @@ impl ConsensusThread {
 
     /// Updates the memory limits for the store, client connections and the in-memory log. The data
     /// size limit is left unchanged while a peer's snapshot replaces the store.
-    fn limit_data(&mut self, now: Now) {
+    fn update_memory_limits(&mut self, now: Now) {
         if self.consensus.replica.has_store() && !self.consensus.report.has_dropped_store {
             let data_bytes = self.consensus.report.store.memory_bytes as u64;
             let log_is_large = self.snapshots.log_share.is_half_used_up();
             let bytes_max = self.memory_guard.check(now.mono_us, data_bytes, log_is_large);
-            self.consensus.limit_data(bytes_max);
+            self.consensus.set_free_memory_limit(bytes_max);
         }
         self.consensus.to_data.spare_bytes = Some(self.memory_guard.spare_bytes());
         let unsynced_bytes = self.log_writer.state.unsynced_bytes();
-        let (is_short, client_bytes) =
+        let (is_memory_low, client_bytes) =
             (self.memory_guard.is_low(), self.consensus.report.client_bytes);
-        self.snapshots.log_share.note_memory(is_short, unsynced_bytes, client_bytes);
+        self.snapshots.log_share.note_memory(is_memory_low, unsynced_bytes, client_bytes);
     }
 
     /// Runs one event-loop iteration. Returns `Break` if the node must stop, with an error if it
@@ -263,8 +263,8 @@ impl ConsensusThread {
         self.consensus.take_from_data(now, &mut self.from_data);
         // The tick may run earlier than necessary: it is cheap, and lets the event loop sleep
         // longer afterwards.
-        let ticks = tick_timer.begin_tick(now);
-        if ticks {
+        let is_tick_due = tick_timer.begin_tick(now);
+        if is_tick_due {
             self.heal(now.mono_us);
             // Read the clock after `heal`, which may have cleared an injected wall clock fault.
             self.on_tick(clock::now());
@@ -275,7 +275,7 @@ impl ConsensusThread {
         }
         let more = self.run_consensus(effects);
         let is_unsupported = self.consensus.unsupported_store_version().is_some();
-        if is_unsupported || (ticks && self.has_shut_down(clock::now())) {
+        if is_unsupported || (is_tick_due && self.has_shut_down(clock::now())) {
             return ControlFlow::Break(Ok(()));
         }
         ControlFlow::Continue(more)
@@ -331,11 +331,14 @@ impl ConsensusThread {
             event_logging::log(&note);
         }
         if let Some(outage) = self.consensus.take_uncounted_outage() {
-            event_logging::log_uncounted(outage);
+            event_logging::log_uncounted_outage(outage);
         }
         self.follow_configuration(now);
-        let state =
-            self.consensus.divergence.newest_own().filter(|_| self.consensus.replay.has_passed());
+        let state = self
+            .consensus
+            .divergence
+            .newest_own_state()
+            .filter(|_| self.consensus.replay.has_passed());
         self.connections.note_state(self.consensus.measured_time(), state);
         if status_is_stale {
             self.publish(now);
@@ -350,7 +353,7 @@ impl ConsensusThread {
         if let Some(ballot) = self.consensus.replica.leader_ballot() {
             self.stats.observe_leader(ballot);
         }
-        self.report_work();
+        self.report_resource_usage();
         self.publish_metrics(now);
         let status = self.status(now);
         let own_lag_slots = status.largest_lag_slots.filter(|_| status.leader == Some(status.id));
@@ -374,7 +377,7 @@ pub async fn run(
     let wake = Arc::clone(&thread.setup.mailboxes.wake_consensus);
     thread.tracker.iteration_ended_us = clock::mono_us();
     let watchdog = Watchdog::start("consensus").context("cannot start the watchdog")?;
-    let ended = loop {
+    let result = loop {
         watchdog.note_iteration();
         let tick_due_us = tick_timer.due_us();
         tokio::select! {
@@ -388,7 +391,7 @@ pub async fn run(
         }
         thread.note_wake_up(tick_due_us);
         match thread.iterate(&mut connection_events, &mut tick_timer, &mut effects) {
-            ControlFlow::Break(ended) => break ended,
+            ControlFlow::Break(result) => break result,
             ControlFlow::Continue(has_more) => more = has_more,
         }
         tick_timer.set(thread.next_tick_us(clock::now()));
@@ -401,7 +404,7 @@ pub async fn run(
     drop(watchdog);
     thread.setup.mailboxes.request(ControlRequest::Exit);
     let _ = std::fs::remove_file(thread.setup.scrubber.data_dir().join(ADMIN_SOCKET));
-    ended.map_err(|failure| thread.record_failure(failure))?;
+    result.map_err(|failure| thread.record_failure(failure))?;
     thread.finish().await
 }
 

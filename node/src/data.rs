@@ -309,14 +309,14 @@ impl Data {
 
     /// Returns the latest time at which [`Data::run_iteration`] must be called if no event occurs.
     pub fn next_due_us(&self, is_stopping: bool) -> u64 {
-        let waits = is_stopping
+        let must_wait = is_stopping
             || self.clients.holding_count() > 0
             || self.clients.table.needs_tick()
             || self.reads.count() > 0
             || self.reads.has_waiting()
             || self.blocking.has_delays()
             || (self.has_listeners() && !self.consensus_status.service.serves());
-        let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
+        let tick_us = self.last_tick_us + if must_wait { TICK_US } else { IDLE_TICK_US };
         tick_us.min(self.blocking.next_due_us())
     }
 
@@ -391,8 +391,8 @@ impl Data {
         // A barrier (a request that waits for up-to-date user accounts) can be triggered by
         // unauthenticated clients. If only barriers are waiting, start at most one quorum round per
         // tick.
-        let waits = self.reads.are_only_barriers() && lease.is_none() && !self.is_tick_due(now);
-        if waits || !self.reads.has_waiting() {
+        let must_wait = self.reads.are_only_barriers() && lease.is_none() && !self.is_tick_due(now);
+        if must_wait || !self.reads.has_waiting() {
             return false;
         }
         if !self.consensus_status.service.serves() {
@@ -508,12 +508,12 @@ impl Data {
         }
         if let Some(spare_bytes) = spare_bytes {
             // Always leave enough memory for the largest command and its reply.
-            let least = 2 * self.behaviour.command_bytes();
-            let most = spare_bytes.saturating_add(self.clients.table.memory.bytes() as u64);
+            let min_bytes = 2 * self.behaviour.command_bytes();
+            let total_bytes = spare_bytes.saturating_add(self.clients.table.memory.bytes() as u64);
             self.clients
                 .table
                 .memory
-                .limit_bytes(most.max(least).min(self.behaviour.clients_bytes_max));
+                .limit_bytes(total_bytes.max(min_bytes).min(self.behaviour.clients_bytes_max));
         }
     }
 }

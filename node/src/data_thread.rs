@@ -129,7 +129,7 @@ pub async fn run(
     mut control_requests: mpsc::UnboundedReceiver<ControlRequest>,
     mut timer: TickTimer,
 ) {
-    let (mailboxes, mut more) = (&handle.mailboxes, false);
+    let (mailboxes, mut has_more_work) = (&handle.mailboxes, false);
     let (send_finished, mut finished) = mpsc::unbounded_channel();
     let watchdog = Watchdog::start("data").expect("cannot start the watchdog");
     loop {
@@ -149,14 +149,14 @@ pub async fn run(
             () = handle.scheduler.closed.notified() => {}
             () = timer.expired() => {}
             // This must stay the last branch of `select!`, so that new events come first.
-            () = std::future::ready(()), if more => {}
+            () = std::future::ready(()), if has_more_work => {}
         }
         {
             let mut thread = handle.thread.borrow_mut();
             // Never move the timer to a later time: resetting it would cost two system calls per
             // read on a follower.
             timer.set(thread.iterate(mailboxes).min(timer.due_us()));
-            more = thread.effects.more;
+            has_more_work = thread.effects.more;
             while let Some(task) = thread.data.begin_task() {
                 spawn_background_task(task, send_finished.clone());
             }
@@ -233,10 +233,11 @@ impl DataThread {
         self.publish_us = None;
         self.data.profile.is_consensus_hung = self.latest_status.check_age().is_err();
         let plain_count = match self.tls {
-            Some(_) => self.connections.plain().count(),
+            Some(_) => self.connections.plaintext_clients().count(),
             None => self.connections.sockets.len(),
         };
-        let (e, memory) = (&self.latest_status.metrics.exposition, &self.data.clients.table.memory);
+        let (exposition, memory) =
+            (&self.latest_status.metrics.exposition, &self.data.clients.table.memory);
         for (metric, value) in [
             (&table::CLIENT_CONNECTIONS, self.connections.sockets.len()),
             (&table::CLIENT_PLAIN_CONNECTIONS, plain_count),
@@ -246,24 +247,24 @@ impl DataThread {
             (&table::BLOCKED_CLIENTS, self.data.blocked_count()),
             (&table::SUBSCRIBERS, self.data.subscriber_counts().0),
         ] {
-            e.gauge(metric).set(value as f64);
+            exposition.gauge(metric).set(value as f64);
         }
-        raise(&e.counter(&table::CLIENT_EVICTIONS), memory.evictions());
+        raise(&exposition.counter(&table::CLIENT_EVICTIONS), memory.evictions());
         let counts = &self.data.counts;
-        raise(&e.counter_with(&table::READS, &["quorum"]), counts.reads_served);
-        raise(&e.counter_with(&table::READS, &["lease"]), counts.reads_leased);
-        raise(&e.counter_with(&table::READS, &["follower"]), counts.reads_followed);
-        raise(&e.counter_with(&table::PROPOSALS, &["refused"]), counts.held_rejected);
+        raise(&exposition.counter_with(&table::READS, &["quorum"]), counts.reads_served);
+        raise(&exposition.counter_with(&table::READS, &["lease"]), counts.reads_leased);
+        raise(&exposition.counter_with(&table::READS, &["follower"]), counts.reads_followed);
+        raise(&exposition.counter_with(&table::PROPOSALS, &["refused"]), counts.held_rejected);
         for reason in Hold::ALL {
             raise(
-                &e.counter_with(&table::HELD_REQUESTS, &[reason.label()]),
+                &exposition.counter_with(&table::HELD_REQUESTS, &[reason.label()]),
                 counts.held[reason as usize],
             );
         }
-        raise(&e.counter(&table::MESSAGES_DELIVERED), self.data.pubsub_counts().delivered);
-        raise(&e.counter(&table::AUTH_FAILURES), counts.failed_auths);
-        raise(&e.counter(&table::CLIENT_REJECTIONS), counts.clients_rejected);
-        let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
+        raise(&exposition.counter(&table::MESSAGES_DELIVERED), self.data.pubsub_counts().delivered);
+        raise(&exposition.counter(&table::AUTH_FAILURES), counts.failed_auths);
+        raise(&exposition.counter(&table::CLIENT_REJECTIONS), counts.clients_rejected);
+        let closed = |reason| exposition.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
         raise(&closed("gap"), self.data.pubsub_counts().subscribers_closed);
         raise(&closed("memory"), memory.subscriber_evictions());
     }

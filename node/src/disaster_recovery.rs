@@ -79,12 +79,12 @@ impl Log {
     }
 
     fn put(&mut self, slot: Slot, mut evidence: Evidence, value: Value) {
-        if let Some((held, held_value)) = self.entries.get_mut(&slot) {
-            if *held != Evidence::Chosen && *held_value == value {
-                held.complete_from(evidence);
-                evidence.complete_from(*held);
+        if let Some((existing, existing_value)) = self.entries.get_mut(&slot) {
+            if *existing != Evidence::Chosen && *existing_value == value {
+                existing.complete_from(evidence);
+                evidence.complete_from(*existing);
             }
-            if *held >= evidence {
+            if *existing >= evidence {
                 return;
             }
         }
@@ -153,7 +153,7 @@ struct Stream<F> {
     next: Slot,
     /// The [`fingerprint`] of each value passed to `take`. The last one is for the slot before
     /// `next`.
-    passed: Vec<u32>,
+    emitted_fingerprints: Vec<u32>,
     piece: Vec<(Slot, Value)>,
     piece_bytes: u64,
     take: F,
@@ -164,7 +164,7 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
         Stream {
             rest: Log::default(),
             next: from,
-            passed: Vec::new(),
+            emitted_fingerprints: Vec::new(),
             piece: Vec::new(),
             piece_bytes: 0,
             take,
@@ -189,7 +189,7 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
             let (_, value) = first.remove();
             if slot == self.next {
                 self.next = slot.next();
-                self.passed.push(fingerprint(&value));
+                self.emitted_fingerprints.push(fingerprint(&value));
                 self.piece_bytes += paxos::entry_bytes(&value);
                 self.piece.push((slot, value));
             }
@@ -203,8 +203,11 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
 
     /// Whether a different value was already passed to `take` for this slot.
     fn contradicts(&self, slot: Slot, value: &Value) -> bool {
-        let first = self.next.0 - self.passed.len() as u64;
-        let passed = slot.0.checked_sub(first).and_then(|index| self.passed.get(index as usize));
+        let first = self.next.0 - self.emitted_fingerprints.len() as u64;
+        let passed = slot
+            .0
+            .checked_sub(first)
+            .and_then(|index| self.emitted_fingerprints.get(index as usize));
         rules::rule!(HistoriesAreNotMixed, passed.is_some_and(|it| *it != fingerprint(value)))
     }
 
@@ -247,7 +250,7 @@ fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Opt
     // Continue without a snapshot: the journal may still hold entries that no other disk has.
     let error = unreadable.first().filter(|_| newest.is_none());
     let unreadable = error.map(|(_, error)| format!("no snapshot can be read: {error}"));
-    Ok((newest.unwrap_or_else(|| RestoredState::nothing(initial)), unreadable))
+    Ok((newest.unwrap_or_else(|| RestoredState::empty(initial)), unreadable))
 }
 
 struct JournalFindings {
@@ -263,7 +266,7 @@ fn read_journal(
 ) -> Result<JournalFindings> {
     let mut confirmed = Slot::ZERO;
     // Track errors from `add` separately, so that they are not mistaken for journal corruption.
-    let mut added = Ok(());
+    let mut add_result = Ok(());
     let mut visit = |entry: Entry<'_>, usable: fn(Record) -> Option<Record>| {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
         let records = wire::decode_records(bytes)?;
@@ -271,8 +274,8 @@ fn read_journal(
             confirmed = confirmed.max(slot);
         }
         let records = records.into_iter().filter_map(JournalRecord::log);
-        if added.is_ok() {
-            added = records.filter_map(usable).try_for_each(|mut record| {
+        if add_result.is_ok() {
+            add_result = records.filter_map(usable).try_for_each(|mut record| {
                 skip::replace_skipped(&mut record, &journal.skipped);
                 add(record)
             });
@@ -282,9 +285,9 @@ fn read_journal(
     let corruption = journal::read(&journal.disk, &mut |entry| visit(entry, Some)).err();
     if corruption.is_some() {
         // Also use the entries after the corrupt part of the journal.
-        journal::salvage(&journal.disk, &mut |entry| drop(visit(entry, salvaged)))?;
+        journal::salvage(&journal.disk, &mut |entry| drop(visit(entry, weaken_salvaged_record)))?;
     }
-    added.map(|()| JournalFindings {
+    add_result.map(|()| JournalFindings {
         corruption: corruption.map(|error| error.to_string()),
         confirmed,
     })
@@ -292,7 +295,7 @@ fn read_journal(
 
 /// Converts a record that may follow a corrupt journal region into a weaker one that states only
 /// what is still certain.
-fn salvaged(record: Record) -> Option<Record> {
+fn weaken_salvaged_record(record: Record) -> Option<Record> {
     match record {
         // This record says that the last accepted values of some slots are chosen. If those values
         // were in the corrupt part, the record would wrongly mark older values as chosen. Treat it
@@ -393,7 +396,7 @@ pub fn merge(
     let node = (NodeId(config.id), &config.behaviour);
     let mut stream = Stream::new(loaded.below, |piece: Vec<(Slot, Value)>| {
         let below = Slot(loaded.below.0 + piece.len() as u64);
-        let before = std::mem::replace(&mut loaded, RestoredState::nothing(Default::default()));
+        let before = std::mem::replace(&mut loaded, RestoredState::empty(Default::default()));
         loaded = apply(node, before, &piece, below)?.snapshot();
         Ok(())
     });

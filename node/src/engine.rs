@@ -29,11 +29,19 @@ impl Engine {
         output: Output,
         now: Now,
     ) -> Engine {
-        Engine::checked_by(ReplayCheck::default(), replica, loaded, behaviour, process, output, now)
+        Engine::with_replay_check(
+            ReplayCheck::default(),
+            replica,
+            loaded,
+            behaviour,
+            process,
+            output,
+            now,
+        )
     }
 
     /// Like [`Engine::new`], but checks the replayed state against the state hashes in the journal.
-    pub(crate) fn checked_by(
+    pub(crate) fn with_replay_check(
         replay: ReplayCheck,
         replica: Replica,
         loaded: RestoredState,
@@ -67,7 +75,7 @@ impl Engine {
         let (settings, mut output) = (settings(&behaviour, node, 1), Output::default());
         let configuration = state.configuration.clone();
         let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
-        crash::unrecorded(|| {
+        crash::without_recording(|| {
             Engine::new(replica, state, behaviour, ProcessId::default(), output, now).snapshot()
         })
     }

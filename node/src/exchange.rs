@@ -155,7 +155,7 @@ pub struct ToConsensus {
     /// consensus side has not picked up yet.
     pub round: Option<u64>,
     /// Whether a read needs a newer timestamp in the log.
-    pub wants_mark: bool,
+    pub wants_time_mark: bool,
     /// The reply to [`Event::CopyStore`].
     pub store_copy: Option<Store>,
     pub states: Vec<State>,
@@ -255,7 +255,7 @@ impl ToConsensus {
     pub fn merge_into(&mut self, other: &mut ToConsensus) {
         other.batches.append(&mut self.batches);
         other.round = self.round.take().or(other.round);
-        other.wants_mark |= std::mem::take(&mut self.wants_mark);
+        other.wants_time_mark |= std::mem::take(&mut self.wants_time_mark);
         other.store_copy = self.store_copy.take().or(other.store_copy.take());
         other.states.append(&mut self.states);
         other.report = self.report;
@@ -264,6 +264,6 @@ impl ToConsensus {
     /// Whether a client is waiting on the consensus side. Anything else can wait for that side's
     /// next tick.
     pub fn is_urgent(&self) -> bool {
-        !self.batches.is_empty() || self.round.is_some() || self.wants_mark
+        !self.batches.is_empty() || self.round.is_some() || self.wants_time_mark
     }
 }

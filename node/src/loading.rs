@@ -94,7 +94,7 @@ pub fn load(params: LoadParams, now: Now, on_read: &mut dyn FnMut(usize)) -> Res
         );
     }
     check_files_match(&params, &outline, loaded.is_some())?;
-    let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(params.initial));
+    let loaded = loaded.unwrap_or_else(|| RestoredState::empty(params.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
     tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "scanned the snapshot and the journal");
     let LoadParams { settings, granted_us, behaviour, process, .. } = params;
@@ -121,7 +121,7 @@ pub fn load(params: LoadParams, now: Now, on_read: &mut dyn FnMut(usize)) -> Res
 /// Returns an error if the journal is inconsistent with the node's identity or its members file.
 fn check_files_match(params: &LoadParams, outline: &Outline, has_snapshot: bool) -> Result<()> {
     let is_foreign = params.journal.owner().is_some_and(|owner| outline.is_foreign_to(owner));
-    let what = if rule!(RecordsBelongToTheirNode, is_foreign) {
+    let problem = if rule!(RecordsBelongToTheirNode, is_foreign) {
         "its journal contains a segment from another node".to_owned()
     } else if rule!(FirstMembersMatchJournal, !has_snapshot && outline.contradicts(&params.initial))
     {
@@ -130,10 +130,10 @@ fn check_files_match(params: &LoadParams, outline: &Outline, has_snapshot: bool)
         return Ok(());
     };
     let name = &params.name;
-    bail!(corrupt(name, format!("the data directory of {name} is corrupt: {what}")))
+    bail!(corruption_error(name, format!("the data directory of {name} is corrupt: {problem}")))
 }
 
-fn corrupt(name: &str, cause: String) -> DataDirError {
+fn corruption_error(name: &str, cause: String) -> DataDirError {
     let advice = format!(
         "Nothing was changed. Rebuild this node from its peers under a new id: paxosctl member \
          rebuild {name}"
@@ -159,7 +159,8 @@ pub(crate) fn start_engine(
     }
     let configuration = loaded.configuration.clone();
     let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
-    let engine = Engine::checked_by(replay, replica, loaded, behaviour, process, output, now);
+    let engine =
+        Engine::with_replay_check(replay, replica, loaded, behaviour, process, output, now);
     check_applied(&engine)?;
     ensure_supported(UnsupportedStoreVersion::above(engine.configuration(), newest))?;
     Ok(engine)
@@ -168,7 +169,7 @@ pub(crate) fn start_engine(
 /// Returns an error if this release cannot apply the log, or diverges when replaying it.
 fn check_applied(engine: &Engine) -> Result<()> {
     ensure_supported(engine.unsupported_store_version())?;
-    engine.replay.failure().map_or(Ok(()), |differs| Err(differs.into()))
+    engine.replay.failure().map_or(Ok(()), |mismatch| Err(mismatch.into()))
 }
 
 fn ensure_supported(unsupported: Option<UnsupportedStoreVersion>) -> Result<()> {
@@ -204,7 +205,7 @@ fn journal_error(name: &str, error: JournalError) -> anyhow::Error {
                 "the journal of {name} has lost data that was already fsynced, so {name} may have \
                  forgotten a vote"
             );
-            anyhow!(error).context(corrupt(name, cause))
+            anyhow!(error).context(corruption_error(name, cause))
         }
         // A different release wrote this journal, so do not suggest rebuilding the node.
         JournalError::Rejected { .. } => anyhow!(error).context(format!(

@@ -46,7 +46,7 @@ impl Mailboxes {
     pub fn new(
         wake_consensus: Arc<Notify>,
     ) -> (Arc<Mailboxes>, mpsc::UnboundedReceiver<ControlRequest>) {
-        let (requests, received) = mpsc::unbounded_channel();
+        let (requests, receiver) = mpsc::unbounded_channel();
         let mailboxes = Mailboxes {
             to_data: Mutex::default(),
             to_consensus: Mutex::default(),
@@ -55,7 +55,7 @@ impl Mailboxes {
             wake_consensus,
             has_closed_connections: AtomicBool::new(false),
         };
-        (Arc::new(mailboxes), received)
+        (Arc::new(mailboxes), receiver)
     }
 
     pub fn to_data(&self) -> MutexGuard<'_, ToData> {

@@ -174,11 +174,11 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     1
 }
 
-fn run_service(runner: &Runner, verb: Option<Action>, only_checks: bool) -> Result<()> {
+fn run_service(runner: &Runner, verb: Option<Action>, is_check_only: bool) -> Result<()> {
     const NEEDS_NODE: &str =
         "this command requires a node, but the settings are for a gateway or a monitor";
     match verb {
-        None if only_checks => print_line("the settings are valid"),
+        None if is_check_only => print_line("the settings are valid"),
         None => {
             node::os::memory::start_purging()?;
             runner.run(&format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE))?;
@@ -293,8 +293,9 @@ fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Response> {
     let address = config.listen.http;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let response = runtime.block_on(monitoring::http::get_local(address, page, HTTP_TIMEOUT));
-    let doing = || format!("cannot get {page} from {address}: check that the node is running");
-    response.with_context(doing)
+    let error_message =
+        || format!("cannot get {page} from {address}: check that the node is running");
+    response.with_context(error_message)
 }
 
 fn run_backup(verb: BackupAction, config: &NodeConfig, path: &Path) -> Result<()> {
@@ -303,10 +304,10 @@ fn run_backup(verb: BackupAction, config: &NodeConfig, path: &Path) -> Result<()
         BackupAction::Check { .. } => unreachable!("handled before the settings are read"),
         BackupAction::Send { slot, dir } => {
             let dir = dir.unwrap_or_else(|| config.data_dir.join(node::disk::SNAPSHOT_DIR));
-            let (file, facts) =
+            let (file, snapshot_info) =
                 backup::open_checked(&dir, identity::load(config)?.owner(), Slot(slot))
                     .inspect_err(|_| admin::request_scrub(&config.data_dir))?;
-            return backup::stream(&facts, facts.bytes, file, &mut out);
+            return backup::stream(&snapshot_info, snapshot_info.bytes, file, &mut out);
         }
         BackupAction::Job => return node::backup_job::run(config, path),
         BackupAction::Log { slot } => {
@@ -332,7 +333,7 @@ fn run_in_runtime(config: &NodeConfig, node: impl Future<Output = Result<()>>) -
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .on_thread_unpark(node::consensus_thread::woke_up)
+        .on_thread_unpark(node::consensus_thread::record_thread_wake)
         .build()
         .context("cannot start the async runtime")?;
     let local = tokio::task::LocalSet::new();

@@ -139,10 +139,10 @@ pub struct PeerConnections {
 /// connections to it and the peers retry.
 pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket> {
     members::require_tls_unless_loopback(security, "this node's peer port", &address.to_string())?;
-    crate::os::sockets::reserve(address).with_context(|| cannot_listen(address))
+    crate::os::sockets::reserve(address).with_context(|| listen_error_message(address))
 }
 
-fn cannot_listen(address: SocketAddr) -> String {
+fn listen_error_message(address: SocketAddr) -> String {
     format!("cannot listen for peers on {address} (listen.peer in node.toml)")
 }
 
@@ -199,7 +199,7 @@ impl PeerConnections {
         };
         let listener = port
             .listen(crate::os::sockets::BACKLOG)
-            .with_context(|| cannot_listen(settings.listen))?;
+            .with_context(|| listen_error_message(settings.listen))?;
         let (events, received) = events::channel();
         let others = members.keys().copied().filter(|other| other != id).collect();
         let shared = Rc::new(Shared {
@@ -282,8 +282,9 @@ impl PeerConnections {
         let Some(peer) = peers.get(&to) else { return Sent::Unconnected };
         // A leader never sends its own votes to a peer. Report its durable state, so that a peer
         // can later detect if this disk has lost those votes.
-        let is_of_leader = matches!(message, Message::Accept { .. } | Message::ChosenBelow { .. });
-        if rules::rule!(LeaderReportsItsVotes, is_of_leader)
+        let is_leader_message =
+            matches!(message, Message::Accept { .. } | Message::ChosenBelow { .. });
+        if rules::rule!(LeaderReportsItsVotes, is_leader_message)
             || matches!(message, Message::Heartbeat(_))
         {
             let VotingState { promised, last_slot } = self.shared.reports.durable.get();
@@ -433,7 +434,7 @@ impl Shared {
         self.peers.borrow().get(&id).cloned()
     }
 
-    fn jittered(&self, pause: Duration) -> Duration {
+    fn with_jitter(&self, pause: Duration) -> Duration {
         pause.mul_f64(self.random.borrow_mut().random_range(0.5..=1.0))
     }
 }

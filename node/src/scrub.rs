@@ -102,7 +102,7 @@ impl Scrubber {
     }
 
     /// Starts the daily scrub now.
-    pub(crate) fn advance(&mut self) {
+    pub(crate) fn start_daily_scrub_now(&mut self) {
         self.due_us = 0;
     }
 
@@ -113,13 +113,13 @@ impl Scrubber {
     }
 
     pub(crate) fn tick(&mut self, now: Now, snapshots: &mut Snapshots, replica: &Replica) {
-        let mut seen = self.files.journal.take_corrupt_segments();
-        seen.extend(snapshots.unreadable_files());
-        seen.retain(|name| !self.corrupt_files.contains(name));
-        for name in &seen {
+        let mut newly_corrupt = self.files.journal.take_corrupt_segments();
+        newly_corrupt.extend(snapshots.unreadable_files());
+        newly_corrupt.retain(|name| !self.corrupt_files.contains(name));
+        for name in &newly_corrupt {
             tracing::error!(file = name, "a file is corrupt or missing; repairing it from memory");
         }
-        self.repair(seen, snapshots, replica);
+        self.repair(newly_corrupt, snapshots, replica);
         if let Some(running) = &self.running {
             let Ok(mut found) = running.try_recv() else { return };
             self.running = None;

@@ -15,7 +15,7 @@ static MARKER: Marker = Marker::new(
 );
 
 /// Decodes a hex-encoded key or number from a settings file.
-fn bytes(text: &str) -> Vec<u8> {
+fn decode_hex(text: &str) -> Vec<u8> {
     hex::decode(text).expect("hex digits were validated when the settings were loaded")
 }
 
@@ -34,12 +34,12 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
             config::Role::Learner => Role::Learner,
         };
         let incarnation =
-            bytes(&member.incarnation).try_into().expect("an incarnation has 16 digits");
+            decode_hex(&member.incarnation).try_into().expect("an incarnation has 16 digits");
         let value = Member {
             name: member.name.clone(),
             role,
             incarnation: u64::from_be_bytes(incarnation),
-            public_key: bytes(&member.public_key),
+            public_key: decode_hex(&member.public_key),
             peer_address: member.peer.clone(),
             client_address: member.client.clone(),
             http_address: member.http.clone(),
@@ -47,7 +47,7 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
         (NodeId(member.id), value)
     });
     Configuration {
-        cluster_uuid: bytes(&members.cluster_uuid.replace('-', ""))
+        cluster_uuid: decode_hex(&members.cluster_uuid.replace('-', ""))
             .try_into()
             .expect("a UUID has 32 digits"),
         lease_terms: lease.map(|(lease_ms, percent)| lease_terms(lease_ms, percent)),

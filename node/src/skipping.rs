@@ -17,7 +17,7 @@ pub fn report(config: &NodeConfig) -> Result<CrashReport> {
     // to the `applying` file.
     let dir = config.data_dir.join(SNAPSHOT_DIR);
     if dir.exists() {
-        let below = snapshot::newest_on(&RealDisk::open_to_read(&dir)?)
+        let below = snapshot::newest_slot_on_disk(&RealDisk::open_to_read(&dir)?)
             .with_context(|| format!("cannot list {}", dir.display()))?;
         report.applied_slot = report.applied_slot.max(below.previous().0);
     }

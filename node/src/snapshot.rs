@@ -47,8 +47,8 @@ use store::StoreStats;
 
 pub(crate) use self::file::set_aside_foreign;
 pub use self::file::{
-    Found, SnapshotError, load_newest, newest_on, set_aside_after, store_versions_on,
-    verify_checksums,
+    Found, SnapshotError, load_newest, newest_slot_on_disk, set_aside_after,
+    store_versions_on_disk, verify_checksums,
 };
 pub use self::last_copy::{Outcome as LastCopyOutcome, Task as LastCopyTask};
 pub use self::worker::{Done, Files, NewSnapshot, SnapshotTask, WorkerQueues};
@@ -141,7 +141,7 @@ struct Writing {
 impl Writing {
     /// Returns the fraction of the snapshot written so far, from 0 to 1. At 1, the store copy has
     /// been dropped.
-    fn part_written(&self) -> f64 {
+    fn fraction_written(&self) -> f64 {
         (self.written_bytes.load(Ordering::Relaxed) as f64 / self.copy.memory_bytes as f64).min(1.0)
     }
 }
@@ -164,9 +164,9 @@ impl Snapshots {
         };
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
-        let unreadable = file::skipped(&*disk, newest);
+        let unreadable = file::list_skipped(&*disk, newest);
         let snapshots = Snapshots {
-            last_copy: LastCopy::found_on(&*disk),
+            last_copy: LastCopy::load(&*disk),
             disk,
             tasks,
             done,
@@ -218,9 +218,12 @@ impl Snapshots {
     pub fn store_version_on_disk(&self, consensus: &Consensus) -> u32 {
         let has_entire_log =
             self.kept.len() < 2 && consensus.replica.first_available() <= Slot::FIRST;
-        let of_log = self.first_store_version.filter(|_| has_entire_log);
-        let of_files = self.kept.values().rev().take(2).filter_map(|file| file.store_version);
-        of_files.chain(of_log).fold(consensus.configuration_in_effect().store_version, u32::min)
+        let log_version = self.first_store_version.filter(|_| has_entire_log);
+        let snapshot_versions =
+            self.kept.values().rev().take(2).filter_map(|file| file.store_version);
+        snapshot_versions
+            .chain(log_version)
+            .fold(consensus.configuration_in_effect().store_version, u32::min)
     }
 
     /// Returns the first slot that the newest snapshot does not cover.
@@ -230,7 +233,7 @@ impl Snapshots {
 
     /// Returns true while a snapshot is being written, sent or received.
     pub fn is_under_way(&self) -> bool {
-        self.writing.is_some() || self.is_installing() || self.served().next().is_some()
+        self.writing.is_some() || self.is_installing() || self.retained_peers().next().is_some()
     }
 
     /// Advances all snapshot work by one short step. `journal_bytes` is the total number of bytes
@@ -284,7 +287,7 @@ impl Snapshots {
             TransferMessage::Unusable(file) if self.kept.contains_key(&file.below) => {
                 self.on_corrupt(from, file);
             }
-            TransferMessage::Unusable(file) => self.on_gone(from, file),
+            TransferMessage::Unusable(file) => self.on_file_unavailable(from, file),
         }
     }
 
@@ -295,15 +298,15 @@ impl Snapshots {
         peers_room: Option<u64>,
     ) -> Option<Pace> {
         let log_bytes = consensus.replica.log_memory_bytes();
-        let copy = self.writing.as_ref().filter(|writing| writing.part_written() < 1.0);
+        let copy = self.writing.as_ref().filter(|writing| writing.fraction_written() < 1.0);
         let copy_bytes =
             copy.map_or(0, |writing| consensus.report.store.retained_by_copy_bytes(&writing.copy));
-        let written = self.writing.as_ref().map(Writing::part_written);
+        let written = self.writing.as_ref().map(Writing::fraction_written);
         let pace = self.log_share.pace(now.mono_us, log_bytes + copy_bytes, written, peers_room);
         // A single short command, such as `FLUSHALL`, can make the store copies retained for
         // snapshots use much more memory on all nodes at once. If all nodes then ignored new
         // entries, the leader would step down, so they ask the leader to pause instead.
-        consensus.waits_for_memory = self.frees_memory_soon(consensus)
+        consensus.is_waiting_for_memory = self.frees_memory_soon(consensus)
             && (self.log_share.is_exceeded(0) || log_bytes > self.log_share.share_bytes());
         let is_needed = !consensus.replica.other_stores_keep_up(now);
         self.is_overfull = self.log_share.is_exceeded(if is_needed { copy_bytes } else { 0 });
@@ -333,9 +336,9 @@ impl Snapshots {
             // during a snapshot: the node needs the missing entry to apply the rest and free that
             // memory.
             Message::Chosen { .. } => {
-                let is_most =
+                let is_mostly_after_gap =
                     replica.log_bytes(replica.first_unchosen()) >= replica.log_memory_bytes() / 2;
-                !consensus.store_lags() && (is_most || self.writing.is_none())
+                !consensus.store_lags() && (is_mostly_after_gap || self.writing.is_none())
             }
             _ => true,
         }
@@ -353,7 +356,7 @@ impl Snapshots {
                 let took = Duration::from_micros(now.mono_us.saturating_sub(started_us));
                 tracing::info!(%below, bytes, ms = took.as_millis() as u64, "snapshot written");
                 self.metrics.observe_snapshot(SnapshotKind::Write, took, true);
-                self.keep(below, bytes, consensus);
+                self.register_snapshot(below, bytes, consensus);
             }
             Done::WriteFailed { below, error } => {
                 tracing::error!(%below, %error, "cannot write a snapshot; retrying shortly");
@@ -363,7 +366,7 @@ impl Snapshots {
                 }
                 // Remove old snapshot files, because the disk may be full and the next attempt may
                 // need their space. An old file is left over if its transfer to a peer failed.
-                self.forget_old();
+                self.remove_old_snapshots();
             }
             Done::Checked { below, result: Ok(file) } => {
                 self.on_checked(FileId { below, ..file }, &consensus.replica, connections);
@@ -423,12 +426,12 @@ impl Snapshots {
         }
         let store_version = Some(store_version);
         self.kept.insert(below, CompleteFile { bytes, check: Check::Passed(file), store_version });
-        self.forget_old();
+        self.remove_old_snapshots();
     }
 
     /// Registers a complete snapshot, then trims the log entries covered by the second newest
     /// snapshot, except those that a lagging peer still needs.
-    fn keep(&mut self, below: Slot, bytes: u64, consensus: &mut Consensus) {
+    fn register_snapshot(&mut self, below: Slot, bytes: u64, consensus: &mut Consensus) {
         let store_version = match self.writing.take_if(|writing| writing.below == below) {
             Some(writing) => Some(writing.store_version),
             None => file::store_version_of(&*self.disk, below),
@@ -441,7 +444,7 @@ impl Snapshots {
             self.submit(SnapshotTask::Remove { below: Some(below) });
         }
         self.submit(SnapshotTask::Forget { below });
-        self.forget_old();
+        self.remove_old_snapshots();
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
         let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
@@ -450,9 +453,10 @@ impl Snapshots {
     }
 
     /// Removes all snapshot files except the two newest and any that are being sent.
-    fn forget_old(&mut self) {
+    fn remove_old_snapshots(&mut self) {
         let newest_bytes = self.kept.last_key_value().map_or(0, |(_, newest)| newest.bytes);
-        let is_sent = |below: &Slot| self.served().any(|peer| peer.fetched_below() == Some(*below));
+        let is_sent =
+            |below: &Slot| self.retained_peers().any(|peer| peer.fetched_below() == Some(*below));
         let old: Vec<Slot> =
             self.kept.keys().rev().skip(2).filter(|below| !is_sent(below)).copied().collect();
         for below in old {
@@ -507,10 +511,10 @@ impl Snapshots {
             // trim the journal, but it must cover at least one new slot, so request a time mark (a
             // log entry without commands).
             if is_full && first_available < self.newest_below() {
-                consensus.want_mark();
+                consensus.request_time_mark();
             }
             if is_outdated {
-                consensus.want_entry();
+                consensus.request_entry();
             }
             return;
         }

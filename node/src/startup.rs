@@ -186,7 +186,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         tracing::error!("found corruption at startup: a snapshot is missing");
         corrupt_files.push(SNAPSHOT_DIR.to_owned());
     }
-    identity::count_process(&config.data_dir, owner, &process)?;
+    identity::persist_start_count(&config.data_dir, owner, &process)?;
 
     let mut scrubber =
         Scrubber::new(&config, journal.reader(), Arc::clone(&snapshot_disk), clock::now())?;
@@ -216,7 +216,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         versions: Versions::OURS,
     };
     let membership = Membership::new(identity.id, engine.configuration(), members);
-    let reachable = membership.reachable(engine.configuration());
+    let reachable = membership.reachable_nodes(engine.configuration());
     let (connections, connection_events) =
         PeerConnections::start(peer_port, &identity, process, &reachable, connection_settings)?;
     connections.record_stale_peers_in(snapshot_disk);
@@ -279,7 +279,7 @@ async fn while_loading<T>(
         tokio::select! {
             result = &mut work => return result,
             Some(request) = admin.recv() => {
-                let state = latest_status.loading();
+                let state = latest_status.loading_message();
                 let error = admin::try_again(format!("this node is {state}: try again later"));
                 let _ = request.reply.send(Err(error));
             }
@@ -355,7 +355,8 @@ pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option
         return Ok(None);
     }
     let owner = identity::load(config)?.owner();
-    let mut versions = snapshot::store_versions_on(&RealDisk::open_to_read(&dir)?.owned_by(owner))?;
+    let mut versions =
+        snapshot::store_versions_on_disk(&RealDisk::open_to_read(&dir)?.owned_by(owner))?;
     if versions.is_empty() {
         let first = configuration(&initial_members(config, config_path, owner)?.members);
         // Report at least the oldest supported version: a new member of an old cluster waits for a
@@ -378,9 +379,10 @@ fn load(
     let started = std::time::Instant::now();
     let now = clock::now();
     let settings = settings(&config.behaviour, NodeId(config.id), process.nonce);
-    let takes_part = settings.takes_part_in_leases;
-    let by_file_us = if takes_part { settings.lease_terms.lease_us } else { 0 };
-    let (granted_us, was_corrupt) = repaired_longest_lease_us(&config.data_dir, by_file_us)?;
+    let uses_leases = settings.takes_part_in_leases;
+    let configured_lease_us = if uses_leases { settings.lease_terms.lease_us } else { 0 };
+    let (granted_us, was_corrupt) =
+        repaired_longest_lease_us(&config.data_dir, configured_lease_us)?;
     let (initial, is_first_start) = (configuration(&members), process.starts == 1);
     if is_first_start {
         // Write the copy of `members.toml` first, because its store version may come from the
@@ -397,7 +399,7 @@ fn load(
     }
     let skipped = skipped::read(&config.data_dir, ClusterUuid(owner.cluster))?;
     crash::start(&config.data_dir, is_first_start, &skipped)?;
-    let origin = LoadParams {
+    let params = LoadParams {
         name: config.name.clone(),
         journal,
         options: journal_options(config),
@@ -409,7 +411,7 @@ fn load(
         process: ProcessId { start: process.starts, nonce: process.nonce },
         skipped,
     };
-    let mut start = loading::load(origin, now, &mut |bytes| {
+    let mut start = loading::load(params, now, &mut |bytes| {
         metrics.loading_records.inc();
         metrics.loading_bytes.inc_by(bytes as u64);
     })?;
@@ -427,7 +429,7 @@ fn load(
     let engine = &start.engine;
     // Persist the lease duration before the node grants any lease, because it must honor its leases
     // after a restart.
-    let in_effect_us = if takes_part { engine.replica.lease_terms().lease_us } else { 0 };
+    let in_effect_us = if uses_leases { engine.replica.lease_terms().lease_us } else { 0 };
     longest_lease_us(&config.data_dir, in_effect_us)?;
     tracing::info!(
         store_version = engine.data.store.version(),

@@ -122,15 +122,15 @@ impl PeerTls {
         *self.verifier.members.write().expect("lock is not poisoned") = keys;
     }
 
-    /// Performs the TLS handshake on a connection. `dials` is true if this node opened it.
+    /// Performs the TLS handshake on a connection. `is_outgoing` is true if this node opened it.
     pub async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,
-        dials: bool,
+        is_outgoing: bool,
     ) -> io::Result<TlsStream<S>> {
         // The TLS library requires a server name. Any name works, because keys identify the peers.
         let name = ServerName::try_from("paxos-peer").expect("`paxos-peer` is a valid DNS name");
-        Ok(match dials {
+        Ok(match is_outgoing {
             true => self.client.connect(name, socket).await?.into(),
             false => self.server.accept(socket).await?.into(),
         })

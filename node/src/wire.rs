@@ -71,7 +71,7 @@ impl Versions {
         }
     }
 
-    pub fn agree(self, theirs: Versions) -> Option<u8> {
+    pub fn negotiate(self, theirs: Versions) -> Option<u8> {
         let version = self.newest.min(theirs.newest);
         (version >= self.oldest.max(theirs.oldest)).then_some(version)
     }
@@ -196,16 +196,16 @@ impl Frame {
     /// Returns the payload fields of this frame, which are sent without copying. Any other field is
     /// still transmitted, but is copied.
     fn payloads(&mut self) -> SmallVec<[&mut Bytes; 1]> {
-        fn of(value: &mut Value) -> Option<&mut Bytes> {
+        fn payload_of(value: &mut Value) -> Option<&mut Bytes> {
             if let Value::Batch { payload, .. } = value { Some(payload) } else { None }
         }
         match self {
-            Frame::Paxos(Message::Accept { value, .. }) => of(value).into_iter().collect(),
+            Frame::Paxos(Message::Accept { value, .. }) => payload_of(value).into_iter().collect(),
             Frame::Paxos(Message::Chosen { values, .. }) => {
-                values.iter_mut().filter_map(of).collect()
+                values.iter_mut().filter_map(payload_of).collect()
             }
             Frame::Paxos(Message::Promise { entries, .. }) => {
-                entries.iter_mut().filter_map(|entry| of(entry.value.as_mut()?)).collect()
+                entries.iter_mut().filter_map(|entry| payload_of(entry.value.as_mut()?)).collect()
             }
             Frame::Paxos(Message::Forward { batch, .. }) => smallvec![batch],
             Frame::Snapshot(TransferMessage::Part { bytes, .. }) => smallvec![bytes],
@@ -256,8 +256,8 @@ pub fn kind_index(message: &Message) -> usize {
 }
 
 /// Splits a connection's byte stream into frames. The caller appends received bytes to the buffer
-/// returned by [`FrameDecoder::spare`]. After an error, the caller must close the connection,
-/// because the next frame boundary is unknown.
+/// returned by [`FrameDecoder::receive_buffer`]. After an error, the caller must close the
+/// connection, because the next frame boundary is unknown.
 ///
 /// Once the first 32 KB of a large frame have arrived, memory is reserved for the whole frame, up
 /// to `limit`. A forged length in the header costs little, because the kernel commits memory only
@@ -276,7 +276,7 @@ impl FrameDecoder {
     }
 
     /// Returns the receive buffer, with enough free space for the next read from the socket.
-    pub fn spare(&mut self) -> &mut BytesMut {
+    pub fn receive_buffer(&mut self) -> &mut BytesMut {
         let room = self.buffer.capacity() - self.buffer.len();
         if room < READ_BYTES / 16 {
             // Reserve memory for the whole of a large frame, so that it is copied only once.
@@ -286,9 +286,9 @@ impl FrameDecoder {
             let more = if is_long { missing + 2 * READ_BYTES } else { READ_BYTES.min(self.limit) };
             // Do not use `BytesMut::reserve`: it could also copy earlier frames that are still in
             // the buffer.
-            let mut longer = BytesMut::with_capacity(self.buffer.len() + more);
-            longer.extend_from_slice(&self.buffer);
-            self.buffer = longer;
+            let mut new_buffer = BytesMut::with_capacity(self.buffer.len() + more);
+            new_buffer.extend_from_slice(&self.buffer);
+            self.buffer = new_buffer;
         }
         &mut self.buffer
     }

@@ -180,7 +180,7 @@ fn write_snapshot(directory: &Path, below: Slot, value: &str) -> usize {
         files.work(SnapshotTask::write(RestoredState {
             below,
             store,
-            ..RestoredState::nothing(members())
+            ..RestoredState::empty(members())
         })),
         Some(Done::Written { .. })
     ));

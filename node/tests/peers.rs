@@ -63,7 +63,7 @@ impl Disk {
     fn begin_process(&self) -> Process {
         let process = identity::next_process(&self.config.data_dir, self.identity.owner())
             .expect("next process number");
-        identity::count_process(&self.config.data_dir, self.identity.owner(), &process)
+        identity::persist_start_count(&self.config.data_dir, self.identity.owner(), &process)
             .expect("record the start");
         process
     }
@@ -271,7 +271,10 @@ fn fake_peer(disk: &Disk, reply: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCel
                 match decoder.next_frame().expect("a frame") {
                     Some(Frame::Hello(hello)) => break hello,
                     Some(frame) => panic!("{frame:?} instead of a hello"),
-                    None => assert_ne!(stream.read_buf(decoder.spare()).await.expect("read"), 0),
+                    None => assert_ne!(
+                        stream.read_buf(decoder.receive_buffer()).await.expect("read"),
+                        0
+                    ),
                 }
             };
             stream.write_all(&bytes_of(&reply(hello))).await.expect("reply");
@@ -289,7 +292,7 @@ async fn dial(disk: &Disk, hello: Hello) -> (TcpStream, Frame) {
     loop {
         match decoder.next_frame().expect("a frame") {
             Some(frame) => return (stream, frame),
-            None => assert_ne!(stream.read_buf(decoder.spare()).await.expect("read"), 0),
+            None => assert_ne!(stream.read_buf(decoder.receive_buffer()).await.expect("read"), 0),
         }
     }
 }

@@ -121,7 +121,7 @@ fn write_tasks(below: u64, value: &[u8], configuration: Configuration) -> Vec<Sn
     vec![SnapshotTask::write(RestoredState {
         below: Slot(below),
         store,
-        ..RestoredState::nothing(configuration)
+        ..RestoredState::empty(configuration)
     })]
 }
 
@@ -191,7 +191,7 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
         let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
         let mut appender = Appender::new(journal);
         let mut write = |position| {
-            appender.take(Append {
+            appender.enqueue(Append {
                 records: vec![JournalRecord::Log(paxos::Record::TrimmedBelow(Slot(position)))],
                 checkpoint: Bytes::new(),
                 position: Position(position),

@@ -196,7 +196,9 @@ impl Request {
             ["reload", file] => Request::Reload { file: Some(file.into()) },
             ["transfer"] => Request::Transfer { to: None },
             ["transfer", to] => Request::Transfer { to: Some(to.into()) },
-            ["snapshot", slot] => Request::Snapshot { below: number("SLOT", slot, 0..=u64::MAX)? },
+            ["snapshot", slot] => {
+                Request::Snapshot { below: parse_number("SLOT", slot, 0..=u64::MAX)? }
+            }
             ["scrub"] => Request::Scrub,
             ["scrub", "slowly"] => Request::ScrubSlowly,
             ["stop"] => Request::Stop,
@@ -205,20 +207,20 @@ impl Request {
             ["member", "import", text] => Request::ImportMembers { exported: text.into() },
             ["member", "meet", ref node @ ..] => match Node::parse(node)? {
                 (node, []) => Request::Meet(node),
-                _ => return Err(invalid("member")),
+                _ => return Err(invalid_arguments("member")),
             },
             ["member", ref change @ ..] => Request::ChangeMembers(MemberChange::parse(change)?),
             ["user", "list"] => Request::ListUsers,
             ["user", verb, revision, name, ref values @ ..] => Request::ChangeUser {
                 edit: parse_edit(verb, values)?,
-                revision: any_u32("REVISION", revision)?.into(),
+                revision: parse_u32("REVISION", revision)?.into(),
                 name: name.into(),
             },
             ["chaos", ref fault @ ..] => Request::Chaos(Fault::parse(fault)?),
             ["test-alert", seconds] => {
-                Request::TestAlert { seconds: number("SECONDS", seconds, 0..=u64::MAX)? }
+                Request::TestAlert { seconds: parse_number("SECONDS", seconds, 0..=u64::MAX)? }
             }
-            _ => return Err(invalid(words.first().unwrap_or(&""))),
+            _ => return Err(invalid_arguments(words.first().unwrap_or(&""))),
         })
     }
 }
@@ -245,13 +247,13 @@ impl MemberChange {
             ["add", ref rest @ ..] => {
                 let (node, rest) = Node::parse(rest)?;
                 let (rest, store_version_newest) = match rest {
-                    [rest @ .., "--store-version-newest", n] => (rest, Some(any_u32("N", n)?)),
+                    [rest @ .., "--store-version-newest", n] => (rest, Some(parse_u32("N", n)?)),
                     rest => (rest, None),
                 };
                 let in_place_of = match *rest {
                     [] => None,
                     [old] => Some(old.into()),
-                    _ => return Err(invalid("member")),
+                    _ => return Err(invalid_arguments("member")),
                 };
                 MemberChange::Add { node, in_place_of, store_version_newest }
             }
@@ -265,7 +267,7 @@ impl MemberChange {
                 MemberChange::Move { member: member.into(), to: Addresses::new(peer, client, http) }
             }
             ["settings", _, ..] => MemberChange::Settings(Settings::parse(&words[1..])?),
-            _ => return Err(invalid("member")),
+            _ => return Err(invalid_arguments("member")),
         })
     }
 }
@@ -280,13 +282,13 @@ impl Node {
     /// Parses a node from the leading words, and returns it with the remaining words.
     fn parse<'w>(words: &'w [&'w str]) -> Result<(Node, &'w [&'w str])> {
         let [id, name, incarnation, key, peer, client, http, ref rest @ ..] = *words else {
-            return Err(invalid("member"));
+            return Err(invalid_arguments("member"));
         };
         if key.is_empty() {
-            return Err(invalid("member"));
+            return Err(invalid_arguments("member"));
         }
         let node = Node {
-            id: node_id(id)?,
+            id: parse_node_id(id)?,
             name: name.into(),
             incarnation: incarnation.into(),
             public_key: if key == "-" { String::new() } else { key.into() },
@@ -307,10 +309,12 @@ impl Settings {
         let mut settings = Settings::default();
         for pair in words.chunks(2) {
             match *pair {
-                [name @ "--lease-ms", n] => settings.lease_ms = Some(number(name, n, 10..=10_000)?),
-                [name @ "--drift-percent", n] => settings.drift_percent = Some(any_u32(name, n)?),
-                [name @ "--store-version", n] => settings.store_version = Some(any_u32(name, n)?),
-                _ => return Err(invalid("member")),
+                [name @ "--lease-ms", n] => {
+                    settings.lease_ms = Some(parse_number(name, n, 10..=10_000)?)
+                }
+                [name @ "--drift-percent", n] => settings.drift_percent = Some(parse_u32(name, n)?),
+                [name @ "--store-version", n] => settings.store_version = Some(parse_u32(name, n)?),
+                _ => return Err(invalid_arguments("member")),
             }
         }
         Ok(settings)
@@ -333,25 +337,25 @@ impl Fault {
     }
 
     fn parse(words: &[&str]) -> Result<Fault> {
-        let seconds = |text| number("SECONDS", text, 1..=FAULT_SECONDS_MAX);
+        let seconds = |text| parse_number("SECONDS", text, 1..=FAULT_SECONDS_MAX);
         Ok(match *words {
             ["partition", ids, time] => Fault::Partition {
-                from: ids.split(',').map(node_id).collect::<Result<_>>()?,
+                from: ids.split(',').map(parse_node_id).collect::<Result<_>>()?,
                 seconds: seconds(time)?,
             },
             ["disk", ms, time] => Fault::Disk {
-                slower_ms: number("MS", ms, 1..=SLOWER_MS_MAX)?,
+                slower_ms: parse_number("MS", ms, 1..=SLOWER_MS_MAX)?,
                 seconds: seconds(time)?,
             },
             ["clock", ms, time] => {
                 let (sign, digits) = ms.strip_prefix('-').map_or((1, ms), |digits| (-1, digits));
-                let off_ms = sign * number("MS", digits, 1..=CLOCK_OFF_MS_MAX)? as i64;
+                let off_ms = sign * parse_number("MS", digits, 1..=CLOCK_OFF_MS_MAX)? as i64;
                 Fault::Clock { off_ms, seconds: seconds(time)? }
             }
             ["data", time] => Fault::Data { seconds: seconds(time)? },
             ["consensus", time] => Fault::Consensus { seconds: seconds(time)? },
             ["heal"] => Fault::Heal,
-            _ => return Err(invalid("chaos")),
+            _ => return Err(invalid_arguments("chaos")),
         })
     }
 }
@@ -363,12 +367,12 @@ fn parse_edit(verb: &str, values: &[&str]) -> Result<Edit> {
         ("add-password", &[digest]) => Edit::AddPassword { digest: digest.into() },
         ("drop-old-password", []) => Edit::DropOldPassword,
         ("remove", []) => Edit::Remove,
-        _ => return Err(invalid("user")),
+        _ => return Err(invalid_arguments("user")),
     })
 }
 
 /// Returns the error for invalid arguments to `verb`.
-fn invalid(verb: &str) -> ParseError {
+fn invalid_arguments(verb: &str) -> ParseError {
     let requests = USAGE.lines().filter_map(|line| line.strip_prefix("  "));
     let forms: Vec<_> = requests.filter(|form| form.split(' ').next() == Some(verb)).collect();
     if verb.is_empty() || forms.is_empty() {
@@ -377,17 +381,17 @@ fn invalid(verb: &str) -> ParseError {
     ParseError::Arguments(forms)
 }
 
-fn number(name: &str, text: &str, range: RangeInclusive<u64>) -> Result<u64> {
+fn parse_number(name: &str, text: &str, range: RangeInclusive<u64>) -> Result<u64> {
     let number = text.parse().ok().filter(|number| range.contains(number));
     number.ok_or_else(|| ParseError::Number { name: name.into(), text: text.into(), range })
 }
 
-fn any_u32(name: &str, text: &str) -> Result<u32> {
-    Ok(number(name, text, 0..=u32::MAX.into())? as u32)
+fn parse_u32(name: &str, text: &str) -> Result<u32> {
+    Ok(parse_number(name, text, 0..=u32::MAX.into())? as u32)
 }
 
-fn node_id(text: &str) -> Result<u32> {
-    Ok(number("ID", text, 1..=u32::MAX.into())? as u32)
+fn parse_node_id(text: &str) -> Result<u32> {
+    Ok(parse_number("ID", text, 1..=u32::MAX.into())? as u32)
 }
 
 #[cfg(test)]

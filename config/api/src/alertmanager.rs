@@ -37,21 +37,22 @@ impl FromStr for Alertmanager {
     type Err = String;
 
     fn from_str(url: &str) -> Result<Alertmanager, String> {
-        let wrong = || "use a URL such as http://127.0.0.1:9093, without a password".to_owned();
+        let invalid_url =
+            || "use a URL such as http://127.0.0.1:9093, without a password".to_owned();
         let (scheme, rest, default_port) = match url.split_once("://") {
             Some(("http", rest)) => ("http", rest, 80),
             Some(("https", rest)) => ("https", rest, 443),
-            Some(_) => return Err(wrong()),
+            Some(_) => return Err(invalid_url()),
             None => ("http", url, 9093),
         };
         let (address, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let (host, port) = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
-            Some((host, port)) => (host, port.parse::<u16>().map_err(|_| wrong())?),
+            Some((host, port)) => (host, port.parse::<u16>().map_err(|_| invalid_url())?),
             None => (address, default_port),
         };
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/[]".contains(c);
         if host.is_empty() || !rest.chars().all(is_plain) {
-            return Err(wrong());
+            return Err(invalid_url());
         }
         Ok(Alertmanager {
             scheme: scheme.to_owned(),
@@ -63,12 +64,12 @@ impl FromStr for Alertmanager {
 
 /// Returns the Alertmanagers as a target list for Prometheus' `file_sd_configs`. `prometheus.yml`
 /// builds each URL from the `scheme` and `path` labels.
-pub fn to_json(all: &[Alertmanager]) -> String {
+pub fn to_json(alertmanagers: &[Alertmanager]) -> String {
     let group = |Alertmanager { scheme, address, prefix }: &Alertmanager| {
         let labels = json!({ "scheme": scheme, "path": format!("{prefix}/api/v2/alerts") });
         json!({ "targets": [address], "labels": labels })
     };
-    format!("{:#}\n", Value::from_iter(all.iter().map(group)))
+    format!("{:#}\n", Value::from_iter(alertmanagers.iter().map(group)))
 }
 
 /// Extracts the addresses from the output of [`to_json`].
@@ -87,8 +88,8 @@ mod tests {
         let json = to_json(&urls.map(|url| url.parse().unwrap()));
         assert_eq!(addresses_in(&json), ["alerts:9093", "[::1]:7", "[::1]:443"]);
         assert!(json.contains("\"/behind/proxy/api/v2/alerts\""), "{json}");
-        for wrong in ["", "ftp://a", "http://ann:secret@a:1", "a:99999", "a b"] {
-            assert!(wrong.parse::<Alertmanager>().is_err(), "{wrong}");
+        for invalid_url in ["", "ftp://a", "http://ann:secret@a:1", "a:99999", "a b"] {
+            assert!(invalid_url.parse::<Alertmanager>().is_err(), "{invalid_url}");
         }
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 /// Formats a number with groups of three digits, such as `1 203 918`.
-pub fn grouped(number: u64) -> String {
+pub fn group_digits(number: u64) -> String {
     let digits = number.to_string();
     let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
     groups.collect::<Vec<_>>().join(" ")
@@ -110,7 +110,7 @@ pub fn summarize_names(names: impl IntoIterator<Item = impl ToString>, count: us
 }
 
 /// Returns a number with its noun, such as `1 node` or `3 nodes`.
-pub fn counted(count: usize, noun: &str) -> String {
+pub fn pluralize(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn numbers_and_durations_are_human_readable() {
-        let groups = [0, 7, 999, 1_000, 1_203_918].map(grouped);
+        let groups = [0, 7, 999, 1_000, 1_203_918].map(group_digits);
         assert_eq!(groups, ["0", "7", "999", "1 000", "1 203 918"]);
         let times = [0, 320, 1_000, 1_540, 41_000, 61_000, 15_120_000, 180_000_000].map(duration);
         assert_eq!(times, ["0ms", "320ms", "1s", "1.5s", "41s", "1m1s", "4h12m", "2d2h"]);

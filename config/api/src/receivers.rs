@@ -183,24 +183,24 @@ impl Receivers {
 /// Strips everything but the scheme and host from each URL in `text`. The rest of a webhook URL is
 /// effectively its password.
 pub fn redact_urls(mut text: &str) -> String {
-    let (mut shown, mut paths) = (String::new(), Vec::new());
+    let (mut redacted, mut paths) = (String::new(), Vec::new());
     while let Some((before, after)) = text.split_once("://") {
         let (url, rest) = after.split_at(after.find([' ', '"', '\\']).unwrap_or(after.len()));
         let authority = url.split(['/', '?', '#']).next().unwrap_or_default();
         let host = authority.rsplit('@').next().unwrap_or_default();
-        shown += &format!("{before}://{host}");
+        redacted += &format!("{before}://{host}");
         paths.push(
             url[authority.len()..].split('?').next().unwrap_or_default().trim_end_matches(':'),
         );
         text = rest;
     }
-    shown += text;
+    redacted += text;
     // The receiver's error page may echo the path without the rest of the URL, so redact those
     // occurrences too.
     for path in paths.into_iter().filter(|path| path.len() > 1) {
-        shown = shown.replace(path, "/...");
+        redacted = redacted.replace(path, "/...");
     }
-    shown
+    redacted
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::format::{grouped, millis, read_name, read_sanitized_json};
+use crate::format::{group_digits, millis, read_name, read_sanitized_json};
 
 /// Version of the `/status` format. Incremented when a field is removed or changes meaning.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -569,9 +569,9 @@ impl NodeStatus {
             return Err(format!("the last message from leader {name} was {contact_ms} ms ago"));
         }
         let known_slot = self.highest_known_slot.max(self.chosen_slot);
-        let behind = known_slot.saturating_sub(self.applied_slot);
-        if behind > lag_slots_max {
-            return Err(too_far_behind(behind, lag_slots_max));
+        let lag_slots = known_slot.saturating_sub(self.applied_slot);
+        if lag_slots > lag_slots_max {
+            return Err(too_far_behind(lag_slots, lag_slots_max));
         }
         if !can_accept {
             let reason = self.can_accept_reason.as_deref().unwrap_or("no reason given");
@@ -609,23 +609,26 @@ pub fn stale_members<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTre
     let statuses = Vec::from_iter(statuses);
     let newest = newest_configuration(statuses.iter().copied());
     let is_member = |id: u32| newest.is_some_and(|newest| newest.member(id).is_some());
-    let mut copies = BTreeSet::new();
+    let mut stale_ids = BTreeSet::new();
     for witness in statuses.iter().filter(|status| is_member(status.id)) {
         for name in witness.rejected.iter().filter_map(|rejected| rejected.stale_disk.as_ref()) {
             // During a rebuild, the old node and its replacement have the same name. Pick the lower
             // id, because the old node is the stale one.
-            let named = witness.configuration.members.iter().filter(|member| member.name == *name);
-            copies.extend(named.map(|member| member.id).min().filter(|id| is_member(*id)));
+            let same_name =
+                witness.configuration.members.iter().filter(|member| member.name == *name);
+            stale_ids.extend(same_name.map(|member| member.id).min().filter(|id| is_member(*id)));
         }
     }
-    copies
+    stale_ids
 }
 
 /// Describes the lagging peers, if any, that cause the leader to throttle writes.
 pub fn writers_slowed(peers: &[Peer]) -> Option<String> {
     let slow = peers.iter().filter(|peer| peer.slows_writers);
     let slow: Vec<String> = slow
-        .map(|peer| format!("{}, which is {} slots behind", peer.name, grouped(peer.lag_slots)))
+        .map(|peer| {
+            format!("{}, which is {} slots behind", peer.name, group_digits(peer.lag_slots))
+        })
         .collect();
     (!slow.is_empty())
         .then(|| format!("writes are throttled to wait for {}", slow.join(", and for ")))

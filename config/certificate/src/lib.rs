@@ -68,7 +68,7 @@ impl Chain {
     pub fn with_key(&self, key: &Key) -> Result<CertifiedKey, Invalid> {
         let certificates = self.certificates.clone();
         match CertifiedKey::from_der(certificates, key.0.clone_key(), &default_provider()) {
-            Ok(both) => Ok(both),
+            Ok(certified_key) => Ok(certified_key),
             Err(rustls::Error::InconsistentKeys(_)) => Err(Invalid::KeyMismatch),
             Err(_) => Err(Invalid::UnsupportedKey),
         }

@@ -17,9 +17,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits until `is_done` returns true. Panics with `what` after [`wait_timeout`].
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    let (began, timeout) = (Instant::now(), wait_timeout());
+    let (started_at, timeout) = (Instant::now(), wait_timeout());
     while !is_done().await {
-        assert!(began.elapsed() < timeout, "timed out after {timeout:?}: {what}");
+        assert!(started_at.elapsed() < timeout, "timed out after {timeout:?}: {what}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -30,11 +30,11 @@ pub mod blocking {
 
     /// Calls `poll` until it returns a value. Returns `None` after `wait_timeout`.
     pub fn within<T>(wait_timeout: Duration, mut poll: impl FnMut() -> Option<T>) -> Option<T> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             let poll_started = Instant::now();
             let value = poll();
-            if value.is_some() || began.elapsed() >= wait_timeout {
+            if value.is_some() || started_at.elapsed() >= wait_timeout {
                 return value;
             }
             // Poll less often as the wait gets longer. Allow longer pauses if the check is
@@ -42,7 +42,7 @@ pub mod blocking {
             // servers under test.
             let pause_max =
                 (4 * poll_started.elapsed()).clamp(10 * POLL_INTERVAL, 100 * POLL_INTERVAL);
-            std::thread::sleep((began.elapsed() / 5).clamp(POLL_INTERVAL, pause_max));
+            std::thread::sleep((started_at.elapsed() / 5).clamp(POLL_INTERVAL, pause_max));
         }
     }
 

@@ -8,7 +8,7 @@ use redis_client::Connection;
 use redis_client::resp::{self, Reply};
 use workload::speed::{Result, Server, block_on};
 
-use crate::greedy::{Client, command, complete};
+use crate::greedy::{Client, command, with_end_marker};
 
 const CASES: &str = include_str!("commands.txt");
 /// Only the fastest round is reported, because other load on the machine can only add time.
@@ -28,9 +28,9 @@ pub struct Measured {
 /// server.
 pub fn measure(server: &Server, size: usize) -> Result<Vec<Measured>> {
     block_on(async {
-        let mut fastest = round(server, size).await?;
+        let mut fastest = measure_round(server, size).await?;
         for _ in 1..ROUNDS {
-            for (old, new) in fastest.iter_mut().zip(round(server, size).await?) {
+            for (old, new) in fastest.iter_mut().zip(measure_round(server, size).await?) {
                 old.took_us = old.took_us.min(new.took_us);
             }
         }
@@ -38,17 +38,17 @@ pub fn measure(server: &Server, size: usize) -> Result<Vec<Measured>> {
     })
 }
 
-async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
+async fn measure_round(server: &Server, size: usize) -> Result<Vec<Measured>> {
     let mut observer = server.connect(0).await?;
     let mut client = Client::connect(&server.target.nodes[0]).await?;
     if let Some((user, password)) = &server.target.credentials {
-        client.round_trip(&complete(command(&["AUTH", user, password]))).await?;
+        client.round_trip(&with_end_marker(command(&["AUTH", user, password]))).await?;
     }
     let scattered = |count: usize| (1..=count).map(|number| number * STRIDE % size).collect();
     let mut all = Vec::new();
     for case in CASES.lines().filter(|case| !case.starts_with("//")) {
-        let (how_often, line) = case.split_once(' ').unwrap_or(("first", "FLUSHALL"));
-        let (numbers, is_measured): (Vec<usize>, bool) = match how_often {
+        let (frequency, line) = case.split_once(' ').unwrap_or(("first", "FLUSHALL"));
+        let (numbers, is_measured): (Vec<usize>, bool) = match frequency {
             "fill" => ((0..size).collect(), false),
             "first" => (scattered(1), false),
             "many" => (scattered(size.div_ceil(50)), true),
@@ -61,9 +61,9 @@ async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
         } else {
             Vec::from_iter(numbers.iter().map(|number| request(line, *number)))
         };
-        let before = totals(&mut observer, line).await?;
-        client.round_trip(&complete(requests.concat())).await?;
-        let after = totals(&mut observer, line).await?;
+        let before = command_stats(&mut observer, line).await?;
+        client.round_trip(&with_end_marker(requests.concat())).await?;
+        let after = command_stats(&mut observer, line).await?;
         if after.calls - before.calls != numbers.len() || after.failed > before.failed {
             return Err(format!("the server rejected `{line}`").into());
         }
@@ -110,7 +110,7 @@ struct Totals {
 }
 
 /// Returns the statistics for the command in `line`, summed over its subcommands.
-async fn totals(connection: &mut Connection, line: &str) -> Result<Totals> {
+async fn command_stats(connection: &mut Connection, line: &str) -> Result<Totals> {
     let Reply::Bulk(info) = connection.call(&[b"INFO", b"commandstats"]).await? else {
         return Err("the server rejected `INFO commandstats`".into());
     };

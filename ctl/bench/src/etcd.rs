@@ -35,7 +35,7 @@ pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Meas
 
 /// Queries the etcd members in order and returns the leader's index. Fails if a queried member does
 /// not respond.
-pub async fn leader(members: &[String]) -> Result<usize> {
+pub async fn find_leader(members: &[String]) -> Result<usize> {
     for (index, member) in members.iter().enumerate() {
         let metrics = monitoring::http::get(member, "/metrics", METRICS_TIMEOUT).await;
         let metrics = metrics.map_err(|error| format!("{member}: {error}"))?;
@@ -93,7 +93,7 @@ async fn call(sender: &mut SendRequest<Bytes>, method: &http::Uri, message: &[u8
         .header("te", "trailers")
         .body(())?;
     let (response, mut request_body) = sender.send_request(request, false)?;
-    request_body.send_data(framed(message).freeze(), true)?;
+    request_body.send_data(grpc_frame(message).freeze(), true)?;
     let (head, mut body) = response.await?.into_parts();
     while let Some(data) = body.data().await {
         body.flow_control().release_capacity(data?.len())?;
@@ -108,7 +108,7 @@ async fn call(sender: &mut SendRequest<Bytes>, method: &http::Uri, message: &[u8
 }
 
 /// Adds the gRPC message prefix: a one-byte compression flag (0) and a four-byte length.
-fn framed(message: &[u8]) -> BytesMut {
+fn grpc_frame(message: &[u8]) -> BytesMut {
     let mut framed = BytesMut::with_capacity(5 + message.len());
     framed.put_u8(0);
     framed.put_u32(message.len() as u32);

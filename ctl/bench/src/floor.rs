@@ -36,7 +36,7 @@ fn sync(path: &Path) -> io::Result<Duration> {
     let mut file = File::create_new(path)?;
     file.write_all(&vec![0; 2 * SYNCS * RECORD.len()])?;
     file.sync_all()?;
-    let median = median(SYNCS, |index| {
+    let median = median_latency(SYNCS, |index| {
         file.write_all_at(&RECORD, (index * RECORD.len()) as u64)?;
         file.sync_data()
     });
@@ -55,7 +55,7 @@ fn round_trip() -> io::Result<Duration> {
         while server.read_exact(&mut request).is_ok() && server.write_all(b"+OK\r\n").is_ok() {}
     });
     let mut reply = [0; 5];
-    let median = median(ROUND_TRIPS, |_| {
+    let median = median_latency(ROUND_TRIPS, |_| {
         client.write_all(&[b'v'; REQUEST_BYTES])?;
         client.read_exact(&mut reply)
     });
@@ -64,7 +64,10 @@ fn round_trip() -> io::Result<Duration> {
     median
 }
 
-fn median(count: usize, mut work: impl FnMut(usize) -> io::Result<()>) -> io::Result<Duration> {
+fn median_latency(
+    count: usize,
+    mut work: impl FnMut(usize) -> io::Result<()>,
+) -> io::Result<Duration> {
     let mut latencies = Latencies::default();
     for index in 0..count {
         let began = Instant::now();

@@ -42,7 +42,7 @@ impl Behavior {
     fn requests(self) -> Vec<Bytes> {
         match self {
             Behavior::Reads(request) | Behavior::ReadsNothing(request) => {
-                vec![complete(request()).into()]
+                vec![with_end_marker(request()).into()]
             }
             Behavior::Reconnects(requests) => requests().into_iter().map(Bytes::from).collect(),
         }
@@ -53,63 +53,69 @@ const LONG_VALUE: usize = 1 << 20;
 const MANY: usize = 200_000;
 
 pub const KINDS: [Greedy; 28] = [
-    reading("no greedy clients", 0, Vec::new),
-    unread("4 000 x GET of 1 MB, not read", 1),
-    unread("4 000 x GET of 1 MB, not read, on 20 connections", 20),
-    reading("200 000 x SET in a pipeline", 1, || pipeline(MANY, set)),
+    reading_clients("no greedy clients", 0, Vec::new),
+    non_reading_clients("4 000 x GET of 1 MB, not read", 1),
+    non_reading_clients("4 000 x GET of 1 MB, not read, on 20 connections", 20),
+    reading_clients("200 000 x SET in a pipeline", 1, || pipeline(MANY, set)),
     Greedy {
         expiring: 1_000_000,
-        ..reading("200 000 x SET in a pipeline, while a million keys expire", 1, || {
+        ..reading_clients("200 000 x SET in a pipeline, while a million keys expire", 1, || {
             pipeline(MANY, set)
         })
     },
-    reading("MSET of 200 000 pairs, by 4 clients", 4, || one("MSET", MANY, Some("v"))),
-    reading("3 x SET of 5 MB in a pipeline, by 4 clients", 4, || {
+    reading_clients("MSET of 200 000 pairs, by 4 clients", 4, || {
+        multi_key_command("MSET", MANY, Some("v"))
+    }),
+    reading_clients("3 x SET of 5 MB in a pipeline, by 4 clients", 4, || {
         pipeline(3, |n| command(&["SET", &key(n), &"v".repeat(5 << 20)]))
     }),
-    reading("MSET of 200 000 pairs, then FLUSHALL", 1, || {
-        [one("MSET", MANY, Some("v")), command(&["FLUSHALL"])].concat()
+    reading_clients("MSET of 200 000 pairs, then FLUSHALL", 1, || {
+        [multi_key_command("MSET", MANY, Some("v")), command(&["FLUSHALL"])].concat()
     }),
-    reading("100 000 x SET with PX 1, by 4 clients", 4, || {
+    reading_clients("100 000 x SET with PX 1, by 4 clients", 4, || {
         pipeline(100_000, |n| command(&["SET", &key(n), "v", "PX", "1"]))
     }),
-    reading("MGET of 200 000 keys, by 4 clients", 4, || one("MGET", MANY, None)),
-    reading("MSET, then DEL of 200 000 keys", 1, || {
-        [one("MSET", MANY, Some("v")), one("DEL", MANY, None)].concat()
+    reading_clients("MGET of 200 000 keys, by 4 clients", 4, || {
+        multi_key_command("MGET", MANY, None)
     }),
-    reading("EXEC of 50 000 x SET, by 4 clients", 4, || transaction(50_000, set)),
-    reading("EXEC of 70 000 x GET, by 4 clients", 4, || {
+    reading_clients("MSET, then DEL of 200 000 keys", 1, || {
+        [multi_key_command("MSET", MANY, Some("v")), multi_key_command("DEL", MANY, None)].concat()
+    }),
+    reading_clients("EXEC of 50 000 x SET, by 4 clients", 4, || transaction(50_000, set)),
+    reading_clients("EXEC of 70 000 x GET, by 4 clients", 4, || {
         transaction(70_000, |n| command(&["GET", &key(n)]))
     }),
-    reading("MGET of 60 x 1 MB", 1, || command(&[&["MGET"][..], &["long"; 60]].concat())),
-    reading("LCS of two values of 4 000 bytes", 4, || command(&["LCS", "one", "other"])),
-    reading("APPEND to a value of 7 MB", 4, || {
+    reading_clients("MGET of 60 x 1 MB", 1, || command(&[&["MGET"][..], &["long"; 60]].concat())),
+    reading_clients("LCS of two values of 4 000 bytes", 4, || command(&["LCS", "one", "other"])),
+    reading_clients("APPEND to a value of 7 MB", 4, || {
         let append = pipeline(100, |_| command(&["APPEND", "grown", "x"]));
         [command(&["SETRANGE", "grown", "7000000", "x"]), append].concat()
     }),
-    reading("GET of 1 MB, by 20 clients", 20, || command(&["GET", "long"])),
-    reading("endless script, by 4 clients", 4, || command(&["EVAL", "while true do end", "0"])),
-    reading("endless script in a pipeline, by 4 clients", 4, || {
+    reading_clients("GET of 1 MB, by 20 clients", 20, || command(&["GET", "long"])),
+    reading_clients("endless script, by 4 clients", 4, || {
+        command(&["EVAL", "while true do end", "0"])
+    }),
+    reading_clients("endless script in a pipeline, by 4 clients", 4, || {
         pipeline(2, |n| command(&["EVAL", "while ARGV[1] == '1' do end", "0", &n.to_string()]))
     }),
-    reading("10 000 x INFO in a pipeline", 1, || pipeline(10_000, |_| command(&["INFO"]))),
-    reading("10 000 x CLUSTER SLOTS, COMMAND", 1, || {
+    reading_clients("10 000 x INFO in a pipeline", 1, || pipeline(10_000, |_| command(&["INFO"]))),
+    reading_clients("10 000 x CLUSTER SLOTS, COMMAND", 1, || {
         pipeline(10_000, |n| command([&["CLUSTER", "SLOTS"][..], &["COMMAND"]][n % 2]))
     }),
-    reading("1 000 connections x 100 x SET", 1_000, || pipeline(100, set)),
-    at_follower(reading("at a follower: MSET of 200 000 pairs, by 4 clients", 4, || {
-        one("MSET", MANY, Some("v"))
+    reading_clients("1 000 connections x 100 x SET", 1_000, || pipeline(100, set)),
+    at_follower(reading_clients("at a follower: MSET of 200 000 pairs, by 4 clients", 4, || {
+        multi_key_command("MSET", MANY, Some("v"))
     })),
-    at_follower(reading("at a follower: MGET of 200 000 keys, by 4 clients", 4, || {
-        one("MGET", MANY, None)
+    at_follower(reading_clients("at a follower: MGET of 200 000 keys, by 4 clients", 4, || {
+        multi_key_command("MGET", MANY, None)
     })),
-    at_follower(reading("at a follower: EXEC of 50 000 x SET, by 4 clients", 4, || {
+    at_follower(reading_clients("at a follower: EXEC of 50 000 x SET, by 4 clients", 4, || {
         transaction(50_000, set)
     })),
-    at_follower(reading("at a follower: 3 x SET of 5 MB, by 4 clients", 4, || {
+    at_follower(reading_clients("at a follower: 3 x SET of 5 MB, by 4 clients", 4, || {
         pipeline(3, |n| command(&["SET", &key(n), &"v".repeat(5 << 20)]))
     })),
-    at_follower(unread("at a follower: 4 000 x GET of 1 MB, not read", 1)),
+    at_follower(non_reading_clients("at a follower: 4 000 x GET of 1 MB, not read", 1)),
     Greedy {
         name: "256 MiB: 120 clients reconnect; unread, unfinished, SET of 5 MB",
         connections: 120,
@@ -133,7 +139,11 @@ const fn at_follower(greedy: Greedy) -> Greedy {
     Greedy { at_follower: true, ..greedy }
 }
 
-const fn reading(name: &'static str, connections: usize, request: fn() -> Vec<u8>) -> Greedy {
+const fn reading_clients(
+    name: &'static str,
+    connections: usize,
+    request: fn() -> Vec<u8>,
+) -> Greedy {
     Greedy {
         name,
         connections,
@@ -144,7 +154,7 @@ const fn reading(name: &'static str, connections: usize, request: fn() -> Vec<u8
     }
 }
 
-const fn unread(name: &'static str, connections: usize) -> Greedy {
+const fn non_reading_clients(name: &'static str, connections: usize) -> Greedy {
     let request = || pipeline(4_000, |_| command(&["GET", "long"]));
     Greedy {
         name,
@@ -179,7 +189,7 @@ fn transaction(count: usize, queued: impl Fn(usize) -> Vec<u8>) -> Vec<u8> {
 }
 
 /// Builds a single command with `count` keys, each followed by `value` if one is given.
-fn one(name: &str, count: usize, value: Option<&str>) -> Vec<u8> {
+fn multi_key_command(name: &str, count: usize, value: Option<&str>) -> Vec<u8> {
     let keys: Vec<String> = (0..count).map(key).collect();
     let arguments = keys.iter().flat_map(|key| std::iter::once(&**key).chain(value));
     command(&std::iter::once(name).chain(arguments).collect::<Vec<_>>())
@@ -200,7 +210,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// How long a reconnecting client keeps each connection open.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The final reply to every request, which comes from the `ECHO` that [`complete`] appends.
+/// The final reply to every request, which comes from the `ECHO` that [`with_end_marker`] appends.
 const END: &str = "end-of-greed\r\n";
 
 /// Runs the greedy clients while measuring a normal client that is connected to the leader.
@@ -217,21 +227,21 @@ pub fn measure(
     let greedy_thread = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let this_thread = Builder::new_current_thread().enable_all().build()?;
     let mut normal = this_thread.block_on(Client::connect(leader))?;
-    this_thread.block_on(normal.round_trip(&preparation()))?;
-    let sent = greedy.behavior.requests();
+    this_thread.block_on(normal.round_trip(&setup_request()))?;
+    let greedy_requests = greedy.behavior.requests();
     let mut writer = this_thread.block_on(Client::connect(leader))?;
     this_thread.block_on(let_keys_expire(&mut normal, greedy.expiring))?;
     let requests = Arc::new(AtomicU64::new(0));
     let connect = |_| greedy_thread.block_on(Client::connect(address));
     let clients = (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()?;
-    for (client, request) in clients.into_iter().zip(sent.into_iter().cycle()) {
+    for (client, request) in clients.into_iter().zip(greedy_requests.into_iter().cycle()) {
         // The node may disconnect a greedy client. That does not abort the measurement.
         greedy_thread.spawn(client.run_greedy(request, greedy.behavior, Arc::clone(&requests)));
     }
     let (latencies, writes) = this_thread.block_on(async {
         tokio::try_join!(
-            normal.repeat(&["GET", "innocent"], duration),
-            writer.repeat(&["SET", "innocent", "v"], duration)
+            normal.measure_latencies(&["GET", "innocent"], duration),
+            writer.measure_latencies(&["SET", "innocent", "v"], duration)
         )
     })?;
     Ok(Measurement {
@@ -244,7 +254,7 @@ pub fn measure(
 /// Writes `count` keys with the same expiration time, and waits until that time.
 async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
     let for_all = |name: &str, last: &str| {
-        complete(pipeline(count, |n| command(&[name, &format!("expiring:{n}"), last])))
+        with_end_marker(pipeline(count, |n| command(&[name, &format!("expiring:{n}"), last])))
     };
     // Time the `SET` pass, and use it to pick an expiration time that falls after the end of the
     // `PEXPIREAT` pass.
@@ -258,7 +268,7 @@ async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
 }
 
 /// Returns the `SET` commands that populate the keys read during the benchmark.
-fn preparation() -> Vec<u8> {
+fn setup_request() -> Vec<u8> {
     let text = |step: usize| -> String {
         (0..4_000).map(|n| char::from(b'a' + (n * step % 7) as u8)).collect()
     };
@@ -268,11 +278,11 @@ fn preparation() -> Vec<u8> {
         command(&["SET", "other", &text(5)]),
         command(&["SET", "innocent", "v"]),
     ];
-    complete(requests.concat())
+    with_end_marker(requests.concat())
 }
 
 /// Appends an `ECHO` to a pipelined request, so that the echoed text marks the end of its replies.
-pub(crate) fn complete(request: Vec<u8>) -> Vec<u8> {
+pub(crate) fn with_end_marker(request: Vec<u8>) -> Vec<u8> {
     [request, command(&["ECHO", END.trim_end()])].concat()
 }
 
@@ -321,13 +331,13 @@ impl Client {
     }
 
     /// Sends the command repeatedly, as a normal client, and records the latencies.
-    async fn repeat(&mut self, words: &[&str], duration: Duration) -> Result<Latencies> {
-        let request = complete(command(words));
+    async fn measure_latencies(&mut self, words: &[&str], duration: Duration) -> Result<Latencies> {
+        let request = with_end_marker(command(words));
         let (mut latencies, began) = (Latencies::default(), Instant::now());
         while began.elapsed() < duration {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             self.round_trip(&request).await?;
-            latencies.record(asked.elapsed(), 1);
+            latencies.record(sent_at.elapsed(), 1);
             tokio::time::sleep(PAUSE).await;
         }
         Ok(latencies)

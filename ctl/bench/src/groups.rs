@@ -42,7 +42,7 @@ pub fn confine(
         let group = Group::new(&format!("{mib}-n{id}"), mib << 20)?;
         let directory = dir.join(format!("n{id}"));
         fs::create_dir_all(&directory).map_err(failed)?;
-        fs::write(directory.join("group"), group.processes().display().to_string())
+        fs::write(directory.join("group"), group.procs_path().display().to_string())
             .map_err(failed)?;
         groups.push(group);
     }
@@ -57,7 +57,7 @@ impl Group {
     /// Creates a cgroup as a sibling or child of this process's cgroup, so that ancestor limits
     /// still apply. Fails with an explanation if memory cgroups are unavailable.
     pub fn new(name: &str, limit_bytes: u64) -> Result<Group, String> {
-        let (parent, version) = parent()?;
+        let (parent, version) = parent_cgroup()?;
         let directory = parent.join(format!("paxos-test-{}-{name}", std::process::id()));
         let failed = |error: io::Error| {
             format!("no memory control groups here: {}: {error}", parent.display())
@@ -78,7 +78,7 @@ impl Group {
 
     /// Returns the path of `cgroup.procs`. A process joins the group by writing its pid to this
     /// file.
-    pub fn processes(&self) -> PathBuf {
+    pub fn procs_path(&self) -> PathBuf {
         self.directory.join("cgroup.procs")
     }
 
@@ -108,7 +108,7 @@ impl Drop for Group {
 
 /// Returns the directory in which this process can create memory-limited cgroups, and the cgroup
 /// version.
-fn parent() -> Result<(PathBuf, Version), String> {
+fn parent_cgroup() -> Result<(PathBuf, Version), String> {
     let groups = fs::read_to_string("/proc/self/cgroup").map_err(|error| error.to_string())?;
     let path_of = |controllers: &str| {
         groups.lines().find_map(|line| {

@@ -143,7 +143,7 @@ impl Client {
                         self.out.extend_from_slice(commands);
                         let reply = self.send(*count).await?;
                         if !matches!(&reply, Reply::Array(items) if items.len() == 2) {
-                            return unexpected("EXEC or BRPOP", &reply);
+                            return unexpected_reply("EXEC or BRPOP", &reply);
                         }
                     }
                 }
@@ -189,20 +189,20 @@ impl Bullmq {
         let now = now_ms.to_string();
         let (now, prefix) = (now.as_bytes(), PREFIX.as_bytes());
 
-        let fields = between(ADD_FIELDS, &now_ms.to_be_bytes());
+        let fields = splice_between(ADD_FIELDS, &now_ms.to_be_bytes());
         let added =
             client.call(&self.add, &[&fields[..], self.data.as_bytes(), ADD_OPTIONS, now]).await?;
         if !matches!(added, Reply::Bulk(_)) {
-            return unexpected("addStandardJob", &added);
+            return unexpected_reply("addStandardJob", &added);
         }
 
-        let options = between(TAKE_OPTIONS, client.token.as_bytes());
+        let options = splice_between(TAKE_OPTIONS, client.token.as_bytes());
         let taken =
             client.call(&self.take, &[b"bull:jobs:marker", prefix, now, &options[..]]).await?;
-        let Some(id) = job_id(&taken) else { return unexpected("moveToActive", &taken) };
+        let Some(id) = job_id(&taken) else { return unexpected_reply("moveToActive", &taken) };
 
         let key = [prefix, id].concat();
-        let options = between(FINISH_OPTIONS, client.token.as_bytes());
+        let options = splice_between(FINISH_OPTIONS, client.token.as_bytes());
         let rest: [&[u8]; 12] = [
             b"bull:jobs:completed",
             &key,
@@ -219,7 +219,7 @@ impl Bullmq {
         ];
         match client.call(&self.finish, &rest).await? {
             Reply::Integer(0) => Ok(()),
-            other => unexpected("moveToFinished", &other),
+            other => unexpected_reply("moveToFinished", &other),
         }
     }
 }
@@ -239,14 +239,14 @@ async fn load_script(
     let mut connection = owner.connect(0).await?;
     let sha = match connection.call(&[b"SCRIPT", b"LOAD", &text[..]]).await? {
         Reply::Bulk(sha) => sha,
-        other => return unexpected("SCRIPT LOAD", &other),
+        other => return unexpected_reply("SCRIPT LOAD", &other),
     };
     let mut words = vec![Bytes::from("EVALSHA"), sha, Bytes::from(key_count.to_string())];
     words.extend(first_keys.iter().map(|key| Bytes::from(format!("{PREFIX}{key}"))));
     Ok(words)
 }
 
-fn between([before, after]: [&[u8]; 2], value: &[u8]) -> Vec<u8> {
+fn splice_between([before, after]: [&[u8]; 2], value: &[u8]) -> Vec<u8> {
     [before, value, after].concat()
 }
 
@@ -256,6 +256,6 @@ fn job_id(taken: &Reply) -> Option<&[u8]> {
     Some(&id[..])
 }
 
-fn unexpected<T>(command: &str, reply: &Reply) -> Result<T> {
+fn unexpected_reply<T>(command: &str, reply: &Reply) -> Result<T> {
     Err(format!("the server replied to {command} with {reply:?}").into())
 }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use workload::latencies::Latencies;
-use workload::speed::{Result, block_on, succeeded};
+use workload::speed::{Result, block_on, ensure_success};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of clients in the idle-worker and Pub/Sub scenarios.
@@ -78,16 +78,18 @@ pub fn measure(nodes: &Nodes, scenario: Scenario, duration: Duration) -> Result<
     let key = &format!("queue:{}", SystemTime::UNIX_EPOCH.elapsed()?.as_nanos());
     block_on(async {
         match scenario {
-            Scenario::WakeUp { has_rivals } => wake_up(nodes, key, has_rivals, duration).await,
+            Scenario::WakeUp { has_rivals } => {
+                measure_wake_up(nodes, key, has_rivals, duration).await
+            }
             Scenario::Shares { open_jobs } => shares(nodes, key, open_jobs, duration).await,
-            Scenario::IdleWorkers => idle_workers(nodes, key, duration).await,
-            Scenario::Message => message(nodes, key, duration).await,
+            Scenario::IdleWorkers => measure_idle_workers(nodes, key, duration).await,
+            Scenario::Message => measure_publish(nodes, key, duration).await,
         }
     })
 }
 
 /// Times a `SET` and a job delivery alternately, so that both see the same machine load.
-async fn wake_up(
+async fn measure_wake_up(
     nodes: &Nodes,
     key: &str,
     has_rivals: bool,
@@ -107,12 +109,12 @@ async fn wake_up(
         }
         sleep(PAUSE).await;
         let sent = Instant::now();
-        succeeded(setter.call(&[b"SET", b"bench:probe", PAYLOAD]).await?)?;
+        ensure_success(setter.call(&[b"SET", b"bench:probe", PAYLOAD]).await?)?;
         set_latencies.record(sent.elapsed(), 1);
 
         sleep(PAUSE).await;
         let sent = Instant::now();
-        succeeded(pusher.call(&[b"RPUSH", key.as_bytes(), PAYLOAD]).await?)?;
+        ensure_success(pusher.call(&[b"RPUSH", key.as_bytes(), PAYLOAD]).await?)?;
         let receipt = workers.next().await?;
         if receipt.node == RECEIVER {
             latencies.record(receipt.at - sent, 1);
@@ -138,15 +140,15 @@ async fn shares(
     let mut pusher = Connection::open(&nodes[SENDER], TIMEOUT).await?;
     let mut push = BytesMut::new();
     resp::encode(&mut push, &["RPUSH".as_bytes(), key.as_bytes(), PAYLOAD]);
-    let (mut counts, mut missing) = ([0_u32; 3], open_jobs);
+    let (mut counts, mut jobs_to_push) = ([0_u32; 3], open_jobs);
     let began = Instant::now();
     while began.elapsed() < duration {
-        pusher.send(&push.repeat(missing)).await?;
-        for _ in 0..missing {
-            succeeded(pusher.receive().await?)?;
+        pusher.send(&push.repeat(jobs_to_push)).await?;
+        for _ in 0..jobs_to_push {
+            ensure_success(pusher.receive().await?)?;
         }
-        missing = workers.receipts.len().max(1);
-        for _ in 0..missing {
+        jobs_to_push = workers.receipts.len().max(1);
+        for _ in 0..jobs_to_push {
             counts[workers.next().await?.node] += 1;
         }
     }
@@ -158,7 +160,7 @@ async fn shares(
     })
 }
 
-async fn idle_workers(nodes: &Nodes, key: &str, duration: Duration) -> Result<Measured> {
+async fn measure_idle_workers(nodes: &Nodes, key: &str, duration: Duration) -> Result<Measured> {
     let mut leader = Connection::open(&nodes[0], TIMEOUT).await?;
     // Let any in-flight pops from the previous measurement finish.
     sleep(Duration::from_millis(500)).await;
@@ -175,7 +177,7 @@ async fn idle_workers(nodes: &Nodes, key: &str, duration: Duration) -> Result<Me
     Ok(Measured { log_entries: Some(log_entries), ..Measured::default() })
 }
 
-async fn message(nodes: &Nodes, channel: &str, duration: Duration) -> Result<Measured> {
+async fn measure_publish(nodes: &Nodes, channel: &str, duration: Duration) -> Result<Measured> {
     let mut subscribers = Receivers::new();
     for index in 0..CLIENT_COUNT {
         subscribers.add_subscriber(nodes, index % nodes.len(), channel).await?;
@@ -187,7 +189,7 @@ async fn message(nodes: &Nodes, channel: &str, duration: Duration) -> Result<Mea
     while began.elapsed() < duration || latencies.count() < SAMPLES_MIN {
         let before = log_length(&mut leader).await?;
         let sent = Instant::now();
-        succeeded(publisher.call(&[b"PUBLISH", channel.as_bytes(), PAYLOAD]).await?)?;
+        ensure_success(publisher.call(&[b"PUBLISH", channel.as_bytes(), PAYLOAD]).await?)?;
         let mut last = sent;
         for _ in 0..CLIENT_COUNT {
             last = subscribers.next().await?.at;
@@ -226,7 +228,7 @@ impl Receivers {
             loop {
                 match connection.call(&[b"BLPOP", key.as_bytes(), b"1"]).await? {
                     Reply::Array(_) => sender.send(Receipt { node, at: Instant::now() })?,
-                    other => succeeded(other)?,
+                    other => ensure_success(other)?,
                 }
             }
         });
@@ -237,11 +239,11 @@ impl Receivers {
         // Use a long timeout, because the first subscriber gets no message until all others have
         // subscribed.
         let mut connection = Connection::open(&nodes[node], 10 * TIMEOUT).await?;
-        succeeded(connection.call(&[b"SUBSCRIBE", channel.as_bytes()]).await?)?;
+        ensure_success(connection.call(&[b"SUBSCRIBE", channel.as_bytes()]).await?)?;
         let sender = self.sender.clone();
         self.tasks.spawn(async move {
             loop {
-                succeeded(connection.receive().await?)?;
+                ensure_success(connection.receive().await?)?;
                 sender.send(Receipt { node, at: Instant::now() })?;
             }
         });

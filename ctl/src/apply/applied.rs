@@ -8,7 +8,7 @@ use deploy::plan::{Group, Plan, Request, RiskKind};
 use hosts::Host;
 use serde_json::{Value, json};
 
-use super::Planned;
+use super::GroupPlan;
 use crate::cluster;
 use crate::error::{Error, Result};
 use crate::job::{Context, merge};
@@ -47,7 +47,7 @@ impl<'a> Applied<'a> {
     }
 
     /// Records a plan before it is shown.
-    pub(super) fn record_planned(&mut self, planned: &Planned<'_>) {
+    pub(super) fn record_planned(&mut self, planned: &GroupPlan<'_>) {
         match planned.group {
             Group::Nodes => self.record_node_plan(planned),
             Group::Service(_) if planned.plan.is_empty() => {}
@@ -59,14 +59,14 @@ impl<'a> Applied<'a> {
 
     /// Records the executed node plan and its audit log ID. Does nothing for a service, because the
     /// output always uses the service plan that the user was shown.
-    pub(super) fn record_executed(&mut self, planned: &Planned<'_>, audit_id: String) {
+    pub(super) fn record_executed(&mut self, planned: &GroupPlan<'_>, audit_id: String) {
         if let Group::Nodes = planned.group {
             self.record_node_plan(planned);
             self.audit_id = Some(audit_id);
         }
     }
 
-    fn record_node_plan(&mut self, planned: &Planned<'_>) {
+    fn record_node_plan(&mut self, planned: &GroupPlan<'_>) {
         self.plan = planned.plan.clone();
         self.skipped_nodes =
             cluster::errors_of_selected(&self.selected_nodes, planned.host_errors.clone());
@@ -80,7 +80,7 @@ impl<'a> Applied<'a> {
         Ok(())
     }
 
-    pub fn differs(&self) -> bool {
+    pub fn has_differences(&self) -> bool {
         self.plan.differs() || !self.service_plans.is_empty()
     }
 
@@ -106,7 +106,7 @@ impl<'a> Applied<'a> {
         extra_json: Value,
     ) -> bool {
         let command = command.into();
-        if self.audit_id.is_none() && !self.plan.is_empty() && !context.json() {
+        if self.audit_id.is_none() && !self.plan.is_empty() && !context.is_json() {
             context.ui.say("dry run: nothing was changed");
         }
         let postponed = Vec::from_iter(self.postponed.values().flatten());
@@ -114,7 +114,7 @@ impl<'a> Applied<'a> {
             0 => command.to_string(),
             count => format!("{command}, except on {}", summarize_names(&postponed, count)),
         };
-        let should_say_next = context.report(
+        let should_suggest_next_step = context.report(
             &what_was_done,
             self.audit_id.as_deref(),
             merge(self.json(context), extra_json),
@@ -123,7 +123,7 @@ impl<'a> Applied<'a> {
             let follow_up = command.clone().on_all(names).with(format!("--allow {risk}"));
             context.ui.say(format!("still to do: {} {follow_up}", context.ui.paxosctl));
         }
-        should_say_next
+        should_suggest_next_step
     }
 
     /// Returns the fields for `-o json`. In that output, services are listed under the key

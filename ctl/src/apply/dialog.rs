@@ -2,25 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::format::{counted, summarize_names};
+use api::format::{pluralize, summarize_names};
 use deploy::plan::{Group, Line, Operation, Plan, Risk, RiskKind, Sign};
 use hosts::Role;
 
-use super::Planned;
+use super::GroupPlan;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::{Style, Ui};
 
 /// Prints the node plan or the service plans. Services with identical plans are listed together.
 /// `failed_count` is the number of services that could not be planned.
-pub(super) fn show(context: &Context, plans: &[Planned<'_>], failed_count: usize) {
+pub(super) fn show(context: &Context, plans: &[GroupPlan<'_>], failed_count: usize) {
     let print = |text: String| {
-        if !context.json() {
+        if !context.is_json() {
             context.ui.data_wrapped(text);
         }
     };
     let mut hosts_by_plan: BTreeMap<Vec<Line>, Vec<&str>> = BTreeMap::new();
-    for Planned { group, plan, .. } in plans {
+    for GroupPlan { group, plan, .. } in plans {
         match group {
             Group::Nodes => return print(plan_with_summary(context, plan)),
             Group::Service(_) if plan.is_empty() => {}
@@ -31,30 +31,30 @@ pub(super) fn show(context: &Context, plans: &[Planned<'_>], failed_count: usize
     }
     context.ui.warn_all(plans.iter().flat_map(|it| it.plan.notes.clone()));
     for (lines, names) in &hosts_by_plan {
-        print(format!("\nPlan for {}:\n{}", names.join(", "), styled(context, lines)));
+        print(format!("\nPlan for {}:\n{}", names.join(", "), colorize_plan(context, lines)));
     }
     if hosts_by_plan.is_empty() && !plans.is_empty() {
         let failure_note = match failed_count {
             0 => String::new(),
-            count => format!(" {} could not be planned.", counted(count, "other host")),
+            count => format!(" {} could not be planned.", pluralize(count, "other host")),
         };
-        print(format!("No changes for {}.{failure_note}", some_host_names(plans)));
+        print(format!("No changes for {}.{failure_note}", summarize_host_names(plans)));
     }
 }
 
-fn some_host_names(all: &[Planned<'_>]) -> String {
+fn summarize_host_names(all: &[GroupPlan<'_>]) -> String {
     summarize_names(all.iter().flat_map(|it| &it.plan.hosts).map(|host| &host.name), all.len())
 }
 
 fn plan_with_summary(context: &Context, plan: &Plan) -> String {
-    let plan = Plan { notes: context.ui.merged(plan.notes.clone()), ..plan.clone() };
-    let text = styled(context, &plan.lines_with_names());
+    let plan = Plan { notes: context.ui.merge_messages(plan.notes.clone()), ..plan.clone() };
+    let text = colorize_plan(context, &plan.lines_with_names());
     let gap = if text.is_empty() { "" } else { "\n" };
     text + gap + &plan.summary()
 }
 
 /// Colors each line of a plan according to whether it is an addition, removal, update or warning.
-fn styled(context: &Context, lines: &[Line]) -> String {
+fn colorize_plan(context: &Context, lines: &[Line]) -> String {
     let mut text = String::new();
     for line in lines {
         let style = match line.sign {
@@ -62,7 +62,7 @@ fn styled(context: &Context, lines: &[Line]) -> String {
             Sign::Remove => Style::Bad,
             Sign::Update | Sign::Warning => Style::Warn,
         };
-        text += &context.ui.on_stdout(&line.text, style);
+        text += &context.ui.style_stdout(&line.text, style);
         text.push('\n');
     }
     text
@@ -82,10 +82,10 @@ pub(super) enum Consent {
 /// `-l`, declining a risk is an error instead of postponing the start.
 pub(super) fn ask_about_risks<'a>(
     context: &Context,
-    plans: Vec<Planned<'a>>,
+    plans: Vec<GroupPlan<'a>>,
     accepted: &[Risk],
     has_selection: bool,
-) -> Vec<(Planned<'a>, Consent)> {
+) -> Vec<(GroupPlan<'a>, Consent)> {
     let mut earlier_answers: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
     let mut ask_once = |risks| {
         earlier_answers.entry(risks).or_insert_with_key(|it| confirm_risks(context, it)).clone()
@@ -163,7 +163,7 @@ pub fn restart_question(plan: &Plan) -> Option<String> {
 pub(super) fn confirm_services(
     ui: &Ui,
     operation: Operation<'_>,
-    plans: &[Planned<'_>],
+    plans: &[GroupPlan<'_>],
 ) -> Result<()> {
     let verb = match operation {
         Operation::Restart | Operation::RollBack => "Restart",
@@ -173,5 +173,5 @@ pub(super) fn confirm_services(
     };
     let has_gateway = plans.iter().any(|it| it.plan.role == Role::Gateway);
     let effect = if has_gateway { "Gateway clients will be disconnected. " } else { "" };
-    ui.confirm(&format!("{effect}{verb} {}?", some_host_names(plans)))
+    ui.confirm(&format!("{effect}{verb} {}?", summarize_host_names(plans)))
 }

@@ -30,7 +30,7 @@ impl LockWait {
 
     /// Waits until no other command holds the operator lock, or until `--lock-wait` expires.
     /// Returns true if it had to wait.
-    pub(super) async fn until_free(&self, context: &Context, fleet: &Fleet) -> bool {
+    pub(super) async fn wait_until_free(&self, context: &Context, fleet: &Fleet) -> bool {
         let mut has_waited = false;
         while self.may_wait(context)
             && let Some(Holder { who, what, .. }) = lock::active_holder(fleet).await
@@ -46,7 +46,7 @@ impl LockWait {
 
     /// Runs `work` under the operator lock. Returns the audit log entry ID and the result of
     /// `work`.
-    pub async fn hold<T>(
+    pub async fn run_with_lock<T>(
         &self,
         context: &Context,
         inventory: &Inventory,
@@ -56,7 +56,7 @@ impl LockWait {
         work: impl AsyncFn(&Fleet) -> Result<T>,
     ) -> Result<(String, T)> {
         loop {
-            self.until_free(context, fleet).await;
+            self.wait_until_free(context, fleet).await;
             lock::await_last_requests(fleet, progress).await;
             let outcome = under_lock(inventory, fleet, command, progress, &work).await;
             context.ui.finish_progress();

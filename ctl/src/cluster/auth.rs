@@ -38,7 +38,7 @@ impl AuthOptions {
             nodes: selected.iter().map(|host| host.client_endpoint()).collect(),
             redirects: Some(inventory.hosts.iter().map(Host::client_endpoint).collect()),
             credentials: self.credentials()?,
-            tls: tls(inventory)?,
+            tls: tls_config(inventory)?,
             routes: Routes::find(inventory, Port::Client).await.public().clone(),
             timeout,
         })
@@ -71,7 +71,7 @@ impl AuthOptions {
 
 /// Returns the TLS settings for the client ports, or `None` if the inventory does not enable TLS.
 /// Commands never fall back to plaintext, which could expose the password to an attacker.
-fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
+fn tls_config(inventory: &Inventory) -> Result<Option<Tls>> {
     let Some(tls) = &inventory.tls else { return Ok(None) };
     Ok(Some(Trust::of(tls.certificates.ca())?.client_config()))
 }
@@ -79,7 +79,8 @@ fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
 /// Returns a hint that explains how to connect applications to the cluster through a gateway.
 pub fn gateway_hint(inventory: &Inventory) -> String {
     if let Some(gateway) = inventory.gateways().next() {
-        let address = monitoring::monitor::local((gateway.listen, gateway.client_port).into());
+        let address =
+            monitoring::monitor::local_address((gateway.listen, gateway.client_port).into());
         let socket = gateway.socket().map(|it| format!(" or {}", it.display())).unwrap_or_default();
         return format!(
             "connect your applications to the gateway on their machine, such as {address}{socket} \
@@ -101,8 +102,8 @@ pub fn gateway_hint(inventory: &Inventory) -> String {
 }
 
 /// Returns a human-readable reason for a connection failure.
-pub fn explain(lost: &ConnectionError) -> String {
-    sanitize_text(&match lost {
+pub fn explain(connection_error: &ConnectionError) -> String {
+    sanitize_text(&match connection_error {
         ConnectionError::Handshake(error) => {
             format!("the TLS handshake failed: {}", explain_io(error))
         }
@@ -114,22 +115,22 @@ pub fn explain(lost: &ConnectionError) -> String {
 /// Converts a node's Redis error `reply` into an [`Error`] with a hint. An error reply means that
 /// `command` was not executed.
 pub fn command_rejected(command: &str, reply: &str) -> Error {
-    let doing = format!("cannot execute {}", command.to_uppercase());
+    let summary = format!("cannot execute {}", command.to_uppercase());
     let error_code = reply.split(' ').next().unwrap_or_default();
     match error_code {
-        "TRYAGAIN" => Error::new(Kind::Unavailable, doing)
+        "TRYAGAIN" => Error::new(Kind::Unavailable, summary)
             .because(reply)
             .hint("the command was not executed; check the cluster with `paxosctl status`"),
-        "NOAUTH" | "WRONGPASS" => authentication_failed(&doing, reply),
-        "NOPERM" => Error::new(Kind::Remote, doing).because(reply).hint(
+        "NOAUTH" | "WRONGPASS" => authentication_failed(&summary, reply),
+        "NOPERM" => Error::new(Kind::Remote, summary).because(reply).hint(
             "`paxosctl user list` shows each user's permissions; select another user with `--user`",
         ),
-        _ => Error::new(Kind::Remote, doing).because(reply),
+        _ => Error::new(Kind::Remote, summary).because(reply),
     }
 }
 
-pub fn authentication_failed(doing: &str, cause: &str) -> Error {
-    Error::new(Kind::Remote, doing).because(cause).hint(
+pub fn authentication_failed(summary: &str, cause: &str) -> Error {
+    Error::new(Kind::Remote, summary).because(cause).hint(
         "authenticate with `--user NAME`, and set the environment variable PAXOS_PASSWORD to the \
          password",
     )

@@ -11,12 +11,12 @@ use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
 
 /// Returns the maximum number of hosts to work on in parallel.
-pub fn parallel(context: &Context, inventory: &Inventory) -> usize {
+pub fn max_parallel(context: &Context, inventory: &Inventory) -> usize {
     context.global.parallel.map_or(inventory.max_parallel, usize::from)
 }
 
 pub async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Fleet {
-    deploy::remote::fleet::connect(hosts, parallel(context, inventory), |host| {
+    deploy::remote::fleet::connect(hosts, max_parallel(context, inventory), |host| {
         Destination::of(inventory, host)
     })
     .await
@@ -81,13 +81,13 @@ fn host_names(errors: &[Error]) -> Vec<&str> {
 pub fn skipped_json(skipped: &[Error]) -> Value {
     match host_names(skipped).as_slice() {
         [] => Value::Null,
-        names => json!({ "result": error::word(Kind::Partly), "skipped": names }),
+        names => json!({ "result": error::kind_name(Kind::Partly), "skipped": names }),
     }
 }
 
 /// Returns a partial-success error if any hosts were skipped. `errors` holds the reason for each.
 pub fn fail_if_skipped(errors: Vec<Error>) -> Result<()> {
-    let doing = format!("done, except on {}", host_names(&errors).join(", "));
+    let summary = format!("done, except on {}", host_names(&errors).join(", "));
     let hint = "fix the problems on these hosts and run the command again";
-    Error::merge(errors).map_err(|error| Error::new(Kind::Partly, doing).hint(hint).and(error))
+    Error::merge(errors).map_err(|error| Error::new(Kind::Partly, summary).hint(hint).and(error))
 }

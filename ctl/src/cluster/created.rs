@@ -13,7 +13,7 @@ use crate::job::Context;
 
 /// True if `INVENTORY.created` exists and names this cluster.
 pub fn is_recorded(context: &Context, inventory: &Inventory) -> bool {
-    let found = record_path(context).and_then(|path| fs::read_to_string(path).ok());
+    let found = marker_path(context).and_then(|path| fs::read_to_string(path).ok());
     found.is_some_and(|text| text.lines().next() == Some(&inventory.cluster.name))
 }
 
@@ -27,7 +27,7 @@ pub fn record(context: &Context, inventory: &Inventory) {
          an empty one.\n# Keep this file with the inventory. `paxosctl destroy` removes it.\n",
         inventory.cluster.name
     );
-    if let Some(path) = record_path(context) {
+    if let Some(path) = marker_path(context) {
         let _ = files::write_atomically(&path, text);
     }
 }
@@ -35,7 +35,7 @@ pub fn record(context: &Context, inventory: &Inventory) {
 /// Removes `INVENTORY.created`, ignoring errors.
 pub fn forget(context: &Context) {
     if !context.global.dry_run
-        && let Some(path) = record_path(context)
+        && let Some(path) = marker_path(context)
     {
         let _ = fs::remove_file(path);
     }
@@ -43,7 +43,7 @@ pub fn forget(context: &Context) {
 
 /// Returns the path of `INVENTORY.created`, or `None` if the inventory is not a regular file, for
 /// example stdin.
-fn record_path(context: &Context) -> Option<PathBuf> {
+fn marker_path(context: &Context) -> Option<PathBuf> {
     let inventory = context.global.inventory.canonicalize().ok().filter(|it| it.is_file())?;
     let mut path = inventory.into_os_string();
     path.push(".created");

@@ -37,7 +37,7 @@ pub struct RunCluster {
 /// Makes the cluster in `dir` discoverable until the returned file is closed.
 pub fn announce(dir: &Path) -> Result<File> {
     let path = dir.join(MARKER);
-    markers::hold(&path).map_err(file_error("write", &path))
+    markers::create_locked(&path).map_err(file_error("write", &path))
 }
 
 /// Selects the cluster of a running `paxosctl run` if the user specified no inventory. A running
@@ -148,7 +148,7 @@ impl RunCluster {
                  deploy_dir = \"/unused/{name}/deploy\"\ndata_dir = \"/unused/{name}/data\"\n",
                 self.spec.address
             );
-            for (key, address) in listen.named() {
+            for (key, address) in listen.named_addresses() {
                 text += &format!("{key}_port = {}\n", address.port());
             }
         }
@@ -164,7 +164,7 @@ impl RunCluster {
     /// cannot write to its directory.
     pub fn check_running(&self) -> Result<()> {
         let Spec { dir, servers, base_port, .. } = &self.spec;
-        if markers::open_held(&dir.join(MARKER)).is_some() {
+        if markers::open_if_locked(&dir.join(MARKER)).is_some() {
             return rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).map_err(|cause| {
                 file_error("use the cluster in", dir)(cause)
                     .hint("run the command as the account that runs this cluster")

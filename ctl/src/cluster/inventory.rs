@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use api::format::counted;
+use api::format::pluralize;
 use deploy::remote::ssh::quote_path;
 use hosts::{Inventory, SshAddress};
 
@@ -70,7 +70,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     }
     let inventory = hosts::load(path).map_err(|problems| {
         context.ui.say_lines(problems.to_string());
-        let errors = counted(problems.errors().count(), "error");
+        let errors = pluralize(problems.errors().count(), "error");
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
     inventory.local_files().try_for_each(check_utf8)?;
@@ -96,13 +96,13 @@ fn check_default_inventory(context: &Context, path: &Path) -> Result<()> {
 
 /// Prints `INSECURE: …` for every protection that the inventory disables.
 pub fn show_insecure(context: &Context, inventory: &Inventory) {
-    for exception in inventory.insecure() {
-        let word = context.ui.on_stderr("INSECURE:", Style::Warn);
+    for exception in inventory.insecure_settings() {
+        let word = context.ui.style_stderr("INSECURE:", Style::Warn);
         context.ui.say_wrapped(format!("{word} {exception}"));
     }
 }
 
-pub fn ssh_address(text: &str) -> Result<SshAddress<'_>> {
+pub fn parse_ssh_address(text: &str) -> Result<SshAddress<'_>> {
     SshAddress::parse(text).map_err(|why| {
         Error::usage(format!("`{text}` is not a valid host address")).because(why).hint(
             "use [USER@]HOST[:PORT]. Put an IPv6 address in brackets if it is followed by a \

@@ -37,7 +37,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let file_or_dir = args.file.unwrap_or_else(|| PathBuf::from("."));
     let inventory = cluster::load_inventory(context)?;
     let is_stdout = file_or_dir == Path::new("-");
-    if is_stdout && (context.json() || context.ui.stdout_is_terminal || args.keep.is_some()) {
+    if is_stdout && (context.is_json() || context.ui.stdout_is_terminal || args.keep.is_some()) {
         return Err(Error::usage("cannot write the backup to stdout").because(
             "stdout must be a file or a pipe, and `-o json` and `--keep` only work with a backup \
              file",
@@ -54,8 +54,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let stdout = std::io::stdout().as_fd().try_clone_to_owned();
         let stdout = stdout.map_err(internal("open stdout"))?;
         let mut file = tokio::fs::File::from_std(stdout.into());
-        let copied = take(&inventory, &fleet, &mut file, &progress).await?;
-        say_copied(context, "stdout", &copied);
+        let snapshot = take(&inventory, &fleet, &mut file, &progress).await?;
+        print_backup_summary(context, "stdout", &snapshot);
         return Ok(());
     }
     let uuid = cluster_state::cluster_uuid(cluster_state::read(&fleet).await.statuses());
@@ -71,15 +71,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let (partial, mut file) =
         local_file::create_private(&path).map_err(file_error("write", &path))?;
-    let copied = take(&inventory, &fleet, &mut file, &progress).await?;
+    let snapshot = take(&inventory, &fleet, &mut file, &progress).await?;
     let (releases, why_unchecked) =
         match deploy::artifacts::release::find(&inventory.cluster.binary) {
             Ok(releases) => (releases, "`binary` has no build for this machine".to_owned()),
             Err(error) => (Default::default(), error.to_string()),
         };
-    let is_checked = backup_file::finish(partial, file, &path, &copied.facts, &releases).await?;
+    let is_checked = backup_file::finish(partial, file, &path, &snapshot.facts, &releases).await?;
     let deleted_count = match args.keep {
-        Some(keep) if uuid.as_ref() == Some(&copied.facts.cluster_uuid) => {
+        Some(keep) if uuid.as_ref() == Some(&snapshot.facts.cluster_uuid) => {
             backup_file::prune(&path, &series, keep.into())?
         }
         Some(_) => {
@@ -90,21 +90,21 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     if context.print_result(json!({
         "file": path,
-        "cluster_uuid": copied.facts.cluster_uuid,
-        "node": copied.node,
-        "bytes": copied.facts.bytes,
-        "keys": copied.facts.keys,
+        "cluster_uuid": snapshot.facts.cluster_uuid,
+        "node": snapshot.node,
+        "bytes": snapshot.facts.bytes,
+        "keys": snapshot.facts.keys,
         // 64-bit numbers are strings, because many JSON parsers round large numbers.
-        "last_slot": copied.facts.below.saturating_sub(1).to_string(),
-        "last_write": backup_file::last_write(&copied.facts),
-        "state_hash": copied.facts.state_hash,
-        "sha256": copied.digest,
+        "last_slot": snapshot.facts.below.saturating_sub(1).to_string(),
+        "last_write": backup_file::last_write(&snapshot.facts),
+        "state_hash": snapshot.facts.state_hash,
+        "sha256": snapshot.digest,
         "checked": is_checked,
         "deleted": deleted_count,
     })) {
         return Ok(());
     }
-    say_copied(context, &path.display().to_string(), &copied);
+    print_backup_summary(context, &path.display().to_string(), &snapshot);
     match is_checked {
         true => context.ui.say("verified: the backup is complete, and its state hash is correct"),
         false => context.ui.warn(format!(
@@ -119,12 +119,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn say_copied(context: &Context, place: &str, copied: &CopiedSnapshot) {
+fn print_backup_summary(context: &Context, destination: &str, snapshot: &CopiedSnapshot) {
     context.ui.finish_progress();
-    let CopiedSnapshot { node, facts, digest } = copied;
+    let CopiedSnapshot { node, facts, digest } = snapshot;
     let seconds = context.started_at.elapsed().as_secs_f64();
     context.ui.say(format!(
-        "backup of {node} written to {place} in {seconds:.1} s: {}; state hash {}, SHA-256 {digest}",
+        "backup of {node} written to {destination} in {seconds:.1} s: {}; state hash {}, SHA-256 \
+         {digest}",
         backup_file::describe(facts),
         facts.state_hash
     ));

@@ -1,7 +1,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use api::format::{grouped, mebibytes, sanitize_text};
+use api::format::{group_digits, mebibytes, sanitize_text};
 use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult, Target, find_redirect};
 use serde_json::{Value, json};
@@ -77,8 +77,8 @@ impl Args {
     }
 
     fn key_count(&self) -> u32 {
-        let fitting = (DEFAULT_DATA_BYTES / self.key_bytes()) as u32;
-        self.keys.unwrap_or(Workload::ONE_CLIENT.keys.min(fitting))
+        let max_keys = (DEFAULT_DATA_BYTES / self.key_bytes()) as u32;
+        self.keys.unwrap_or(Workload::ONE_CLIENT.keys.min(max_keys))
     }
 
     /// Returns the workloads to run, each with its name: either one custom workload built from the
@@ -107,7 +107,7 @@ impl Args {
         };
         let Workload { clients, pipeline, reads_percent, .. } = workload;
         let rate_suffix =
-            rate.map_or_else(String::new, |rate| format!(", {}/s", grouped(rate.into())));
+            rate.map_or_else(String::new, |rate| format!(", {}/s", group_digits(rate.into())));
         vec![(
             format!("{clients} x pipeline {pipeline}, {reads_percent} % reads{rate_suffix}"),
             workload,
@@ -135,12 +135,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()]).await?;
     let mut target = cluster.target.clone();
     if !context.has_selection() {
-        target.nodes = vec![leader(&cluster, &all_addresses).await?];
+        target.nodes = vec![find_leader_address(&cluster, &all_addresses).await?];
     }
     let server = Server { target, key_prefix: KEY_PREFIX, wait: None };
     if args.clean {
         let count = remove_keys(&server, all_addresses, keys).await?;
-        context.print(json!({ "removed": count }), format!("removed {} keys", grouped(count)));
+        context.print(json!({ "removed": count }), format!("removed {} keys", group_digits(count)));
         return Ok(());
     }
     context.ui.confirm(&format!(
@@ -155,7 +155,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     for (name, workload) in workloads {
         context.ui.step("bench", &name);
         match measure(&server, workload, args.duration, context).await {
-            Ok(measured) => rows.push(row(&name, &measured)),
+            Ok(measured) => rows.push(result_row(&name, &measured)),
             Err(error) => {
                 outcome = Err(error);
                 break;
@@ -165,7 +165,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     context.ui.step("bench", "removing the keys");
     let removed = remove_keys(&server, all_addresses, keys).await;
     if let Ok(count) = removed {
-        context.ui.step("bench", &format!("removed {} keys", grouped(count)));
+        context.ui.step("bench", &format!("removed {} keys", group_digits(count)));
     }
     context.ui.finish_progress();
     if !rows.is_empty() {
@@ -180,9 +180,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Returns the leader's client address. It must be one of the inventory addresses in `known`,
 /// because the clients will send the password to that address.
-async fn leader(cluster: &Cluster, known: &[String]) -> Result<String> {
+async fn find_leader_address(cluster: &Cluster, known: &[String]) -> Result<String> {
     let reply = cluster.execute(&["CLUSTER".to_owned(), "SLOTS".to_owned()]).await?;
-    let leader = first_node(&reply).and_then(|address| find_redirect(known, &address));
+    let leader = first_node_address(&reply).and_then(|address| find_redirect(known, &address));
     leader.cloned().ok_or_else(|| {
         Error::new(
             Kind::Unavailable,
@@ -193,7 +193,7 @@ async fn leader(cluster: &Cluster, known: &[String]) -> Result<String> {
 }
 
 /// Returns the first address in a `CLUSTER SLOTS` reply.
-fn first_node(reply: &Reply) -> Option<String> {
+fn first_node_address(reply: &Reply) -> Option<String> {
     let Reply::Array(ranges) = reply else { return None };
     let Reply::Array(range) = ranges.first()? else { return None };
     let [_first_slot, _last_slot, Reply::Array(node), ..] = &range[..] else { return None };
@@ -269,7 +269,7 @@ fn cleanup_error(count: u32) -> Error {
 }
 
 /// Formats one workload's measurements as JSON and as a table row.
-fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
+fn result_row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
     let latencies = &measured.latencies;
     let percentile = |percent| (latencies.count() > 0).then(|| latencies.percentile(percent));
     let percentiles = [50.0, 99.0, 99.9].map(percentile);
@@ -281,7 +281,7 @@ fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
         "p99_us": p99_us,
         "p999_us": p999_us,
     });
-    let mut cells = vec![name.into(), grouped(measured.per_second as u64).into()];
+    let mut cells = vec![name.into(), group_digits(measured.per_second as u64).into()];
     for time in percentiles {
         cells.push(
             time.map_or("-".to_owned(), |time| format!("{:.2}", time.as_secs_f64() * 1e3)).into(),

@@ -32,10 +32,10 @@ pub struct Args {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let hosts = cluster::select_all(context, &inventory)?;
-    let keys = args.key.iter().map(|path| read_key(path)).collect::<Result<Vec<_>>>()?;
+    let keys = args.key.iter().map(|path| read_public_key(path)).collect::<Result<Vec<_>>>()?;
     for host in &hosts {
         let (account, deploy, data) =
-            (account(host)?, host.deploy_dir.display(), host.data_dir.display());
+            (node_account(host)?, host.deploy_dir.display(), host.data_dir.display());
         context.ui.data(format!(
             "+ {}  make the account {account} the owner of {deploy} and {data}",
             host.name
@@ -54,12 +54,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let fleet = deploy::remote::fleet::connect(
         &hosts,
-        cluster::parallel(context, &inventory),
+        cluster::max_parallel(context, &inventory),
         as_administrator,
     )
     .await;
     let prepare = async |member: Member| {
-        let account = account(&member.host)?.to_owned();
+        let account = node_account(&member.host)?.to_owned();
         member.call("prepare the host", Bootstrap { account, keys: keys.clone() }).await
     };
     let (prepared, errors) = fleet.gather(prepare).await;
@@ -69,7 +69,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Error::merge([fleet.unreachable, errors].concat())
 }
 
-fn account(host: &Host) -> Result<&str> {
+fn node_account(host: &Host) -> Result<&str> {
     host.ssh.user.as_deref().filter(|user| *user != "root").ok_or_else(|| {
         Error::usage("the inventory does not specify an account for the node").on(&*host.name).hint(
             "set `ssh.user` to the account name. A root login does not need `bootstrap`, because \
@@ -80,12 +80,12 @@ fn account(host: &Host) -> Result<&str> {
 
 /// Reads a file that contains one public ssh key. Rejects a private key, because the content is
 /// sent to the hosts.
-fn read_key(path: &Path) -> Result<String> {
-    let doing = "read the public key";
-    let text = std::fs::read_to_string(path).map_err(file_error(doing, path))?;
+fn read_public_key(path: &Path) -> Result<String> {
+    let action = "read the public key";
+    let text = std::fs::read_to_string(path).map_err(file_error(action, path))?;
     let line = text.trim();
     if line.contains("PRIVATE KEY") || line.contains('\n') || !line.contains(' ') {
-        let error = file_error(doing, path)("the file must contain one line with a public key");
+        let error = file_error(action, path)("the file must contain one line with a public key");
         return Err(error.hint(format!("the public key may be in {}.pub", path.display())));
     }
     Ok(text)

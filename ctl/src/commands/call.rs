@@ -47,8 +47,8 @@ const TLS_HINT: &str = "`paxosctl up --dry-run` shows whether the nodes have the
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     reject_password(&args.command)?;
     let reply = Cluster::load(&args.login, context).await?.execute(&args.command).await?;
-    if !context.print_json(serde_json::json!({ "reply": json(&reply) })) {
-        context.ui.value(&text(&reply));
+    if !context.print_json(serde_json::json!({ "reply": reply_to_json(&reply) })) {
+        context.ui.value(&format_reply(&reply));
     }
     Ok(())
 }
@@ -171,22 +171,22 @@ fn reject_password(command: &[String]) -> Result<()> {
 }
 
 /// Formats a reply as redis-cli does when its output is a pipe: plain values, one per line.
-fn text(reply: &Reply) -> String {
+fn format_reply(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Error(text) => text.clone(),
         Reply::Integer(number) => number.to_string(),
         Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         Reply::Nil => String::new(),
-        Reply::Array(items) => items.iter().map(text).collect::<Vec<_>>().join("\n"),
+        Reply::Array(items) => items.iter().map(format_reply).collect::<Vec<_>>().join("\n"),
     }
 }
 
-fn json(reply: &Reply) -> serde_json::Value {
+fn reply_to_json(reply: &Reply) -> serde_json::Value {
     match reply {
         Reply::Nil => serde_json::Value::Null,
-        Reply::Array(items) => items.iter().map(json).collect(),
+        Reply::Array(items) => items.iter().map(reply_to_json).collect(),
         // All 64-bit numbers are strings, because many JSON parsers round large numbers.
-        _ => text(reply).into(),
+        _ => format_reply(reply).into(),
     }
 }
 
@@ -209,16 +209,17 @@ async fn send_command(
         };
     if let Some((user, password)) = login {
         let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
-        let reply = reply.map_err(|lost| unavailable(explain(&lost)))?;
+        let reply = reply.map_err(|connection_error| unavailable(explain(&connection_error)))?;
         if let Reply::Error(error_text) = fail_if_unavailable(reply)? {
-            let doing = format!("cannot authenticate to {address} as {user}");
-            return Err(Error::new(Kind::Remote, doing).because(error_text));
+            let summary = format!("cannot authenticate to {address} as {user}");
+            return Err(Error::new(Kind::Remote, summary).because(error_text));
         }
     }
     let words: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
-    fail_if_unavailable(connection.call(&words).await.map_err(|lost| {
-        let doing = format!("{address} did not reply to the command {}", command[0].to_uppercase());
-        Error::new(Kind::Unknown, doing).because(explain(&lost)).hint(
+    fail_if_unavailable(connection.call(&words).await.map_err(|connection_error| {
+        let summary =
+            format!("{address} did not reply to the command {}", command[0].to_uppercase());
+        Error::new(Kind::Unknown, summary).because(explain(&connection_error)).hint(
             "the outcome is unknown: the node may have executed the command. Check the data before \
              you retry",
         )

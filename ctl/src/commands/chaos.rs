@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::verification::agreement::{ballots_led, compare_states};
+use crate::verification::agreement::{check_ballot_leaders, compare_states};
 use api::admin::{self, Request};
-use api::format::{counted, grouped};
+use api::format::{group_digits, pluralize};
 use deploy::poll::Poll;
 use monitoring::date::rfc3339;
 use redis_client::Target;
@@ -116,7 +116,7 @@ pub async fn run(
     let micros = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_micros();
     let seed = args.seed.unwrap_or(micros.into());
     let clients = clients.max(CLIENTS_MIN);
-    let command = command(args, seed, duration, cluster);
+    let command = replay_command(args, seed, duration, cluster);
     context.ui.say(format!("`{command}` replays this fault schedule"));
 
     let target = Target { timeout: REQUEST_TIMEOUT, ..cluster.target() };
@@ -155,15 +155,15 @@ pub async fn run(
     run.compare_nodes().await;
     let Run { routes, faults, problems: node_problems, abort_reason, .. } = run;
     // List data errors first, because they show the impact on users.
-    let mut problems = explain::errors_in_data(&verification, &finished);
+    let mut problems = explain::data_errors(&verification, &finished);
     problems.extend(explain::impossible_replies(&mixed_results.impossible_replies()));
     problems.extend(explain::wrong_delivery(&delivery));
     problems.extend(node_problems);
-    problems.extend(comparison::problem(&routes));
+    problems.extend(comparison::gateway_problem(&routes));
 
     let violation = problems.first().map(|problem| Verdict::Violated(problem.title.clone()));
     let untested = mixed_results
-        .missing()
+        .untested_commands()
         .first()
         .map(|first| format!("`{first}` never had an effect, so it was not tested"));
     let unknown = abort_reason.or(untested).map(Verdict::Unknown);
@@ -190,7 +190,7 @@ pub async fn run(
         random_commands: mixed_results.generated(),
         elements: delivery_record.taken_count() as u64,
         messages: delivery_record.message_count() as u64,
-        numbers: main_numbers(&verification, mixed_results.writes_ok()),
+        numbers: headline_numbers(&verification, mixed_results.writes_ok()),
         comparison: comparison::rows(&routes, &delivery_record),
         problems,
         samples,
@@ -229,7 +229,7 @@ impl ChaosResult {
         let mut view = View::default();
         view.empty_line();
         let cells = |row: &ComparisonRow| {
-            let [direct, behind_gateway] = row.counts.map(|count| grouped(count as u64));
+            let [direct, behind_gateway] = row.counts.map(|count| group_digits(count as u64));
             vec![row.title.into(), direct.into(), behind_gateway.into()]
         };
         view.table(&["CLIENTS", "DIRECT", "VIA THE GATEWAY"], &[], comparison.iter().map(cells));
@@ -286,14 +286,14 @@ impl Run<'_> {
         let (from_ns, reroutes_before) = (self.stats.now_ns(), self.gateway.reroute_count());
         self.stats.reset_gap();
         let from_s = self.stats.elapsed().as_secs_f64();
-        self.say(&format!("{from_s:6.1} s  "), &injection.doing);
+        self.say(&format!("{from_s:6.1} s  "), &injection.progress_text);
         let fault_index = self.faults.len();
         self.faults.push(InjectedFault {
             kind: injection.kind,
             nodes: injection.nodes.iter().map(|id| *id as usize - 1).collect(),
             from_s,
             to_s: from_s,
-            what: format!("{}.", injection.done),
+            what: format!("{}.", injection.report_text),
             client_impact: "The run was aborted at this point.".to_owned(),
             loses_quorum: injection.loses_quorum,
         });
@@ -302,7 +302,8 @@ impl Run<'_> {
         injection.heal(self.cluster)?;
         let to_s = self.stats.elapsed().as_secs_f64();
         self.faults[fault_index].to_s = to_s;
-        self.faults[fault_index].what = format!("{} for {:.1} s.", injection.done, to_s - from_s);
+        self.faults[fault_index].what =
+            format!("{} for {:.1} s.", injection.report_text, to_s - from_s);
         self.wait_for_write().await?;
         let leader_now = self.cluster.wait_for_max_lag(RECOVERY_TIMEOUT, LAG_MAX).await?;
         if injection.loses_quorum {
@@ -310,7 +311,7 @@ impl Run<'_> {
         }
 
         let (pause, counts_after) = (self.stats.longest_gap(), self.stats.total());
-        let mut noticed = match pause < PAUSE_MIN {
+        let mut impact = match pause < PAUSE_MIN {
             true => "writes continued without a pause".to_owned(),
             false => format!("no write was acknowledged for {:.1} s", pause.as_secs_f64()),
         };
@@ -318,16 +319,16 @@ impl Run<'_> {
             - counts_before.unknown
             - counts_before.failed) as usize;
         if failed_count > 0 {
-            noticed += &format!(", {} failed", counted(failed_count, "direct request"));
+            impact += &format!(", {} failed", pluralize(failed_count, "direct request"));
         }
         let reroutes = self.gateway.reroute_count() - reroutes_before;
         if reroutes > 0 {
-            noticed += &format!("; the gateway rerouted {}", counted(reroutes, "connection"));
+            impact += &format!("; the gateway rerouted {}", pluralize(reroutes, "connection"));
         }
         if leader_now != leader {
-            noticed += &format!("; n{leader_now} is now the leader");
+            impact += &format!("; n{leader_now} is now the leader");
         }
-        self.say("          ", &noticed);
+        self.say("          ", &impact);
         let json = json!({
             "event": "fault",
             "fault": format!("{:?}", step.fault),
@@ -339,7 +340,7 @@ impl Run<'_> {
             "leader": format!("n{leader_now}"),
         });
         self.context.print_json(json);
-        self.faults[fault_index].client_impact = format!("Clients: {noticed}.");
+        self.faults[fault_index].client_impact = format!("Clients: {impact}.");
         Ok(())
     }
 
@@ -373,8 +374,8 @@ impl Run<'_> {
         while self.stats.total().writes_ok == writes_before {
             self.cluster.check_no_node_exited()?;
             if !poll.next_try().await {
-                let doing = format!("no write was acknowledged within {RECOVERY_TIMEOUT:?}");
-                return Err(Error::new(Kind::Unavailable, doing));
+                let summary = format!("no write was acknowledged within {RECOVERY_TIMEOUT:?}");
+                return Err(Error::new(Kind::Unavailable, summary));
             }
         }
         Ok(())
@@ -383,7 +384,7 @@ impl Run<'_> {
     /// Aborts the schedule after a fault could not be injected, or the cluster did not recover from
     /// it. Heals all faults so that the data can be checked.
     fn abort(&mut self, error: &Error) {
-        self.abort_reason = Some(error.doing.clone());
+        self.abort_reason = Some(error.headline.clone());
         self.record_exits();
         for node in &mut self.cluster.nodes {
             node.resume();
@@ -422,7 +423,7 @@ impl Run<'_> {
             let bytes = fs::read(node.log_path()).unwrap_or_default();
             (node.id, String::from_utf8_lossy(&bytes).into_owned())
         });
-        let leader_check = ballots_led(&logs.collect::<BTreeMap<u32, String>>());
+        let leader_check = check_ballot_leaders(&logs.collect::<BTreeMap<u32, String>>());
         let state_check = compare_states(&self.cluster.statuses().await);
         let problem = |title: &str, found: String| Problem {
             title: title.to_owned(),
@@ -437,7 +438,7 @@ impl Run<'_> {
     }
 
     fn say(&self, label: &str, text: &str) {
-        if !self.context.json() {
+        if !self.context.is_json() {
             let mut view = View::default();
             view.text(label, text);
             self.context.ui.data(self.context.ui.fit(&view));
@@ -446,7 +447,7 @@ impl Run<'_> {
 }
 
 /// Returns the command line that reproduces the run.
-fn command(
+fn replay_command(
     args: &Options,
     seed: u64,
     duration: Option<Duration>,
@@ -481,14 +482,14 @@ fn verdict_summary(verdict: &Verdict) -> &'static str {
 }
 
 /// Returns the headline numbers of the report, each as (value, label, whether the value is good).
-fn main_numbers(
+fn headline_numbers(
     verification: &Verification,
     writes_of_mixed_clients: u64,
 ) -> Vec<(String, &'static str, bool)> {
     let audit = &verification.audit;
     let count = |count: u64| match count {
         0 => "0".to_owned(),
-        count => format!("at least {}", grouped(count)),
+        count => format!("at least {}", group_digits(count)),
     };
     let linearizable = match verification.linearizability {
         Verdict::Holds => "yes",
@@ -496,7 +497,11 @@ fn main_numbers(
         Verdict::Unknown(_) => "unknown",
     };
     vec![
-        (grouped(audit.writes_acknowledged + writes_of_mixed_clients), "acknowledged writes", true),
+        (
+            group_digits(audit.writes_acknowledged + writes_of_mixed_clients),
+            "acknowledged writes",
+            true,
+        ),
         (count(audit.lost), "lost", audit.lost == 0),
         (count(audit.doubled), "applied twice", audit.doubled == 0),
         (linearizable.to_owned(), "linearizable", verification.linearizability == Verdict::Holds),

@@ -1,6 +1,6 @@
 mod trust;
 
-use api::format::counted;
+use api::format::pluralize;
 use api::messages::{Message, message};
 use deploy::discovery::facts::AllFacts;
 use deploy::discovery::preflight::{self, Finding, Outcome};
@@ -44,11 +44,11 @@ pub struct Args {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let (nodes, service_hosts) = cluster::select_by_kind(context, &inventory)?;
-    let parallel = cluster::parallel(context, &inventory);
+    let parallel = cluster::max_parallel(context, &inventory);
     if args.trust {
         for hosts in [&nodes, &service_hosts].into_iter().filter(|hosts| !hosts.is_empty()) {
             let destinations = hosts.iter().map(|host| Destination::of(&inventory, host)).collect();
-            match trust::hosts(destinations, parallel, args.replace, context).await {
+            match trust::trust_hosts(destinations, parallel, args.replace, context).await {
                 Err(error) if error.kind == Kind::Ssh && !hosts[0].is_node() => {
                     context.ui.warn(error.to_string())
                 }
@@ -68,7 +68,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 "this machine",
                 "binary",
                 Outcome::Fail,
-                in_one_line(&error),
+                one_line_message(&error),
             ));
             Default::default()
         }
@@ -77,7 +77,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = cluster::connect(context, &inventory, &nodes).await;
     let has_ssh_failure = fleet.unreachable.iter().any(|error| error.kind == Kind::Ssh);
     if !context.global.dry_run {
-        findings.extend(deploy::execute::scrub::findings(&fleet).await);
+        findings.extend(deploy::execute::scrub::scrub_all(&fleet).await);
     }
     let allows_volatile = context.global.allow.contains(&RiskKind::VolatileStorage);
     let (found, facts) = if nodes.is_empty() {
@@ -106,23 +106,23 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     show(context, &Vec::from_iter(inventory.all_hosts().cloned()), &findings);
     let count = |result| findings.iter().filter(|finding| finding.result == result).count();
-    let (failed, warnings) = (count(Outcome::Fail), counted(count(Outcome::Warn), "warning"));
+    let (failed, warnings) = (count(Outcome::Fail), pluralize(count(Outcome::Warn), "warning"));
     if failed > 0 {
         let kind = if has_ssh_failure { Kind::Ssh } else { Kind::Remote };
-        let doing = format!("{} failed, {warnings}", counted(failed, "check"));
-        return Err(Error::new(kind, doing));
+        let summary = format!("{} failed, {warnings}", pluralize(failed, "check"));
+        return Err(Error::new(kind, summary));
     }
-    let (hosts, passed) = (counted(host_count, "host"), count(Outcome::Pass));
+    let (hosts, passed) = (pluralize(host_count, "host"), count(Outcome::Pass));
     let verbose_tip =
-        if context.global.verbose == 0 && !context.json() { " (-v shows them)" } else { "" };
+        if context.global.verbose == 0 && !context.is_json() { " (-v shows them)" } else { "" };
     context.ui.say(format!(
         "{hosts} can run the cluster; {warnings}, {passed} checks passed{verbose_tip}"
     ));
     Ok(())
 }
 
-fn in_one_line(error: &Error) -> Message {
-    message!(&*error.doing, ": ", Message::join(&error.causes, ": "), ": ", error.advice())
+fn one_line_message(error: &Error) -> Message {
+    message!(&*error.headline, ": ", Message::join(&error.causes, ": "), ": ", error.advice())
 }
 
 fn unreachable_finding(error: &Error, result: Outcome) -> Finding {
@@ -152,7 +152,7 @@ fn check_up_plan(
         }
         Err(error) => error,
     };
-    let message = message!("`up` would refuse to run: ", in_one_line(&error));
+    let message = message!("`up` would refuse to run: ", one_line_message(&error));
     Some(Finding::new(error.host.as_deref().unwrap_or("cluster"), "plan", Outcome::Fail, message))
 }
 
@@ -178,9 +178,13 @@ fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
         let hosts = if result == Outcome::Pass { &[] } else { hosts };
         for group in repeats::group(hosts, messages) {
             let Finding { check, message, .. } = found[group.first];
-            let message = ui.complete_hint(&group.for_all(message.clone())).replace('\n', " ");
+            let message =
+                ui.complete_hint(&group.format_for_all_hosts(message.clone())).replace('\n', " ");
             let names = group.names.join(", ");
-            ui.data_wrapped(format!("{}  {names} ({check}): {message}", ui.on_stdout(word, style)));
+            ui.data_wrapped(format!(
+                "{}  {names} ({check}): {message}",
+                ui.style_stdout(word, style)
+            ));
         }
     }
 }

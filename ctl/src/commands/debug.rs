@@ -9,19 +9,23 @@ use crate::job::Context;
 
 /// Collect diagnostics; show the audit log or the lock.
 #[derive(Debug, clap::Subcommand)]
-pub enum What {
+pub enum DebugCommand {
     Bundle(bundle::Args),
     Audit(audit::Args),
     #[command(subcommand)]
     Lock(lock::Action),
 }
 
-impl What {
+impl DebugCommand {
     pub fn job(self, context: &Context) -> Job<'_> {
         match self {
-            What::Bundle(args) => Job::new(Unsupported, Immediate, bundle::run(args, context)),
-            What::Audit(args) => Job::new(Supported, Immediate, audit::run(args, context)),
-            What::Lock(action) => Job::new(Unsupported, Immediate, lock::run(action, context)),
+            DebugCommand::Bundle(args) => {
+                Job::new(Unsupported, Immediate, bundle::run(args, context))
+            }
+            DebugCommand::Audit(args) => Job::new(Supported, Immediate, audit::run(args, context)),
+            DebugCommand::Lock(action) => {
+                Job::new(Unsupported, Immediate, lock::run(action, context))
+            }
         }
     }
 }

@@ -42,7 +42,7 @@ struct Destroy<'a> {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let unlisted_gateway =
-        args.gateway.as_ref().map(|typed| gateway_at(&inventory, typed)).transpose()?;
+        args.gateway.as_ref().map(|input| gateway_at(&inventory, input)).transpose()?;
     let mut selected = cluster::select_all(context, &inventory)?;
     if let Some(gateway) = &unlisted_gateway {
         cluster::ensure_no_selection(
@@ -78,8 +78,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// Returns a gateway with default settings at the address that the user entered.
-fn gateway_at(inventory: &Inventory, typed: &str) -> Result<Host> {
-    let SshAddress { user, address, port } = cluster::ssh_address(typed)?;
+fn gateway_at(inventory: &Inventory, input: &str) -> Result<Host> {
+    let SshAddress { user, address, port } = cluster::parse_ssh_address(input)?;
     let mut host = inventory.default_gateway.clone();
     host.ssh.user = user.map(str::to_owned).or(host.ssh.user);
     host.ssh.port = port.or(host.ssh.port);
@@ -107,7 +107,7 @@ impl Change for Destroy<'_> {
         self.args.yes_destroy.as_ref() == Some(&self.inventory.cluster.name)
     }
 
-    fn record_nodes(&self, context: &Context) {
+    fn record_node_changes(&self, context: &Context) {
         created::forget(context);
     }
 

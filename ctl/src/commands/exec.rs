@@ -58,8 +58,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
         destination
     };
-    let (hosts, parallel) =
-        (cluster::select_or_nodes(context, &inventory)?, cluster::parallel(context, &inventory));
+    let (hosts, parallel) = (
+        cluster::select_or_nodes(context, &inventory)?,
+        cluster::max_parallel(context, &inventory),
+    );
     let fleet = deploy::remote::fleet::connect(&hosts, parallel, destination).await;
     let mut errors = fleet.unreachable.clone();
     let run_on_host = async |member: Member| {
@@ -96,7 +98,7 @@ fn misplaced_node_flag<'a>(command: &'a [String], inventory: &hosts::Inventory) 
 /// Prints one host's output. A host can send millions of lines, so this yields between lines to let
 /// Ctrl-C and `--timeout` interrupt it.
 async fn show(context: &Context, name: &str, output: &Output) {
-    if context.json() {
+    if context.is_json() {
         context.ui.json(&serde_json::json!({
             "node": name,
             "status": output.status,
@@ -107,11 +109,11 @@ async fn show(context: &Context, name: &str, output: &Output) {
     }
     let prefix = format!("{name}:");
     for line in output.stdout.lines() {
-        context.ui.data(format!("{} {line}", context.ui.on_stdout(&prefix, Style::Bold)));
+        context.ui.data(format!("{} {line}", context.ui.style_stdout(&prefix, Style::Bold)));
         tokio::task::coop::consume_budget().await;
     }
     for line in output.stderr.lines() {
-        context.ui.say(format!("{} {line}", context.ui.on_stderr(&prefix, Style::Bold)));
+        context.ui.say(format!("{} {line}", context.ui.style_stderr(&prefix, Style::Bold)));
         tokio::task::coop::consume_budget().await;
     }
 }

@@ -29,16 +29,16 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Args {
     /// Seed nodes, as HOST or HOST:PORT (the default port is 6379). The gateway discovers the other
     /// members from them. List several, so that it can start while one is down.
-    #[arg(required = true, value_name = "ADDRESS", value_parser = seed, value_delimiter = ',')]
+    #[arg(required = true, value_name = "ADDRESS", value_parser = parse_seed, value_delimiter = ',')]
     seeds: Vec<String>,
     /// Address to listen on for clients. Client connections are not encrypted.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = listen_address)]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = parse_listen_address)]
     listen: SocketAddr,
     /// Also listen on a Unix socket at this path. The umask determines who can connect.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
     /// Serve /metrics, /readyz and /healthz on this address, such as 127.0.0.1:7383.
-    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_listen_address)]
     http: Option<SocketAddr>,
     /// Connect to the nodes over TLS, trusting this machine's CA certificates.
     #[arg(long)]
@@ -52,12 +52,12 @@ pub struct Args {
     hold: Duration,
     /// Memory limit for the commands and replies of all clients. When it is exceeded, the gateway
     /// disconnects the client that uses the most.
-    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = memory_bytes)]
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_memory_limit)]
     memory: usize,
 }
 
 /// Parses a node address, adding the default port if none is given.
-fn seed(text: &str) -> Result<String, String> {
+fn parse_seed(text: &str) -> Result<String, String> {
     let address = match text.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, NODE_PORT).to_string(),
         Err(_) if text.contains(':') => text.to_owned(),
@@ -69,12 +69,12 @@ fn seed(text: &str) -> Result<String, String> {
 
 /// Parses a listen address. A host name resolves to its first IPv4 address, falling back to its
 /// first IPv6 address.
-fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
+fn parse_listen_address(text: &str) -> Result<SocketAddr, &'static str> {
     let found = text.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
     found.ok_or("expected a local address and a port, such as localhost:6380")
 }
 
-fn memory_bytes(text: &str) -> Result<usize, &'static str> {
+fn parse_memory_limit(text: &str) -> Result<usize, &'static str> {
     match validate::size(text.strip_suffix("iB").unwrap_or(text)) {
         Ok(bytes) if bytes >= 4 << 20 => Ok(bytes as usize),
         _ => Err("expected a size of at least 4MiB, such as 256MiB or 2GiB"),
@@ -90,7 +90,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options =
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
-    let running = gateway::start(options).map_err(explain_start)?;
+    let running = gateway::start(options).map_err(explain_start_error)?;
     let mut memory_timer = tokio::time::interval(TRIM_INTERVAL);
     while !running.has_exited() {
         tokio::select! {
@@ -103,7 +103,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// Converts a gateway startup failure into an error whose hint names the option to change.
-fn explain_start(error: StartError) -> Error {
+fn explain_start_error(error: StartError) -> Error {
     let (option, address, cause) = match &error {
         StartError::Listen(address, cause) => ("--listen", address, cause),
         StartError::Http(address, cause) => ("--http", address, cause),
@@ -161,8 +161,8 @@ mod tests {
             ("[fd00::1]", "[fd00::1]:6379"),
             ("[fd00::1]:1", "[fd00::1]:1"),
         ] {
-            assert_eq!(seed(text).unwrap(), address);
+            assert_eq!(parse_seed(text).unwrap(), address);
         }
-        assert!(["", "db:", "redis://db:1"].iter().all(|text| seed(text).is_err()));
+        assert!(["", "db:", "redis://db:1"].iter().all(|text| parse_seed(text).is_err()));
     }
 }

@@ -16,11 +16,11 @@ pub fn command() -> Command {
     let usage = "paxosctl [-i INVENTORY] COMMAND";
     let mut text = format!("{{about}}\n{bold}Usage:{bold:#} {usage} [OPTIONS]\n\n");
     for (title, lines) in [
-        ("Set up", lines::<SetUp>()),
-        ("Inspect", lines::<Inspect>()),
-        ("Run", lines::<Run>()),
-        ("Members", lines::<Members>()),
-        ("Data", lines::<Data>()),
+        ("Set up", command_summaries::<SetUp>()),
+        ("Inspect", command_summaries::<Inspect>()),
+        ("Run", command_summaries::<Run>()),
+        ("Members", command_summaries::<Members>()),
+        ("Data", command_summaries::<Data>()),
     ] {
         for (index, (name, about)) in lines.iter().enumerate() {
             let title = if index == 0 { title } else { "" };
@@ -33,7 +33,7 @@ pub fn command() -> Command {
 
 /// Returns the name and summary of each command in a group. If the group has only one command,
 /// returns its subcommands instead.
-fn lines<Group: Subcommand>() -> Vec<(String, String)> {
+fn command_summaries<Group: Subcommand>() -> Vec<(String, String)> {
     let group = Group::augment_subcommands(Command::new("group"));
     let (prefix, parent) = match group.get_subcommands().collect::<Vec<_>>()[..] {
         [only] => (format!("{} ", only.get_name()), only),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use hosts::SshAddress;
 
-use crate::cluster::{random, ssh_address};
+use crate::cluster::{parse_ssh_address, random_hex};
 use crate::error::file_error;
 use crate::error::{Error, Result};
 use crate::job::Context;
@@ -69,32 +69,32 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 fn render(args: &Args) -> Result<String> {
     let identity_file = match &args.identity_file {
         Some(file) => {
-            let doing = "find the identity file";
-            let file = std::path::absolute(file).map_err(file_error(doing, file))?;
-            format!("identity_file = {}\n", quoted(&file.display().to_string()))
+            let action = "find the identity file";
+            let file = std::path::absolute(file).map_err(file_error(action, file))?;
+            format!("identity_file = {}\n", toml_string(&file.display().to_string()))
         }
         None => String::new(),
     };
     let mut host_tables = String::new();
     let mut last_index_by_address: BTreeMap<&str, u32> = BTreeMap::new();
-    for (id, typed) in (1u32..).zip(&args.hosts) {
-        let host = ssh_address(typed)?;
+    for (id, input) in (1u32..).zip(&args.hosts) {
+        let host = parse_ssh_address(input)?;
         let index_on_machine =
             last_index_by_address.entry(host.address).and_modify(|count| *count += 1).or_insert(0);
-        host_tables += &describe_node(id, &host, *index_on_machine);
+        host_tables += &node_toml(id, &host, *index_on_machine);
     }
-    for typed in &args.gateway {
-        let host = ssh_address(typed)?;
+    for input in &args.gateway {
+        let host = parse_ssh_address(input)?;
         host_tables += &format!("\n[[gateway]]\n{}", address_and_ssh_lines(&host));
         if last_index_by_address.contains_key(host.address) {
             host_tables +=
                 "client_port = 7382               # the node on this machine has port 6379\n";
         }
     }
-    if let Some(typed) = &args.monitor {
-        host_tables += &describe_monitor(&ssh_address(typed)?);
+    if let Some(input) = &args.monitor {
+        host_tables += &monitor_toml(&parse_ssh_address(input)?);
     }
-    let random = random(4)?;
+    let random = random_hex(4)?;
     let name = args.name.clone().unwrap_or_else(|| format!("cluster-{random}"));
     Ok(TEMPLATE
         .replace("RANDOM", &random)
@@ -105,7 +105,7 @@ fn render(args: &Args) -> Result<String> {
 
 /// Returns the inventory lines for a node. `nth` is the number of earlier nodes on the same
 /// machine. If it is not zero, the node gets its own ports and directories.
-fn describe_node(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
+fn node_toml(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
     let mut text =
         format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", address_and_ssh_lines(host));
     if nth > 0 {
@@ -120,7 +120,7 @@ fn describe_node(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
 
 /// Returns the inventory lines for the monitor. If its address is a host name, `advertise` is set
 /// to the resolved IP address.
-fn describe_monitor(host: &SshAddress<'_>) -> String {
+fn monitor_toml(host: &SshAddress<'_>) -> String {
     let mut text = format!("\n[monitoring.host]\n{}", address_and_ssh_lines(host));
     if host.address.parse::<IpAddr>().is_err()
         && let Some(found) = (host.address, 0).to_socket_addrs().into_iter().flatten().min()
@@ -137,8 +137,8 @@ fn describe_monitor(host: &SshAddress<'_>) -> String {
 }
 
 fn address_and_ssh_lines(host: &SshAddress<'_>) -> String {
-    let mut text = format!("address = {}\n", quoted(host.address));
-    let user = host.user.map(|user| format!("user = {}", quoted(user)));
+    let mut text = format!("address = {}\n", toml_string(host.address));
+    let user = host.user.map(|user| format!("user = {}", toml_string(user)));
     let port = host.port.map(|port| format!("port = {port}"));
     let ssh: Vec<String> = user.into_iter().chain(port).collect();
     if !ssh.is_empty() {
@@ -147,7 +147,7 @@ fn address_and_ssh_lines(host: &SshAddress<'_>) -> String {
     text
 }
 
-fn quoted(text: &str) -> String {
+fn toml_string(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 

@@ -26,7 +26,7 @@ pub struct Args {
     lines: Option<usize>,
     /// Show lines newer than a duration, such as 15m, or a timestamp, such as 2026-01-02T03:04:05Z.
     /// Prints a warning if some of those lines are missing.
-    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<SystemTime>,
     /// Keep printing new lines until Ctrl-C.
     #[arg(short, long)]
@@ -37,13 +37,13 @@ pub struct Args {
 }
 
 impl Args {
-    fn lines(&self) -> usize {
+    fn line_limit(&self) -> usize {
         self.lines.unwrap_or(if self.since.is_some() { 10_000 } else { 50 })
     }
 
     fn request(&self) -> ReadLogs {
         ReadLogs {
-            lines: self.lines(),
+            lines: self.line_limit(),
             grep: self.grep.clone(),
             follows: self.follow,
             since: self.since,
@@ -51,12 +51,12 @@ impl Args {
     }
 
     /// Returns a warning that explains why some of `node`'s log lines are missing.
-    fn warning(&self, node: &str, gap: LogGap) -> String {
+    fn gap_warning(&self, node: &str, gap: LogGap) -> String {
         match gap {
             LogGap::OverLimit => format!(
                 "{node} has more lines since that time (only {} are shown); increase --lines, or \
                  add --grep",
-                self.lines()
+                self.line_limit()
             ),
             LogGap::BeginsLater { time } => {
                 format!("{node} has no lines from before {}", date::rfc3339(time))
@@ -71,7 +71,7 @@ impl Args {
 }
 
 /// Parses `--since`: either a duration before now, or a timestamp that is not in the future.
-fn past_time(text: &str) -> Result<SystemTime, &'static str> {
+fn parse_since(text: &str) -> Result<SystemTime, &'static str> {
     let now = SystemTime::now();
     let time = match cli::duration(text) {
         Ok(ago) => now.checked_sub(ago).unwrap_or(UNIX_EPOCH),
@@ -120,7 +120,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     errors.extend(failed);
     let mut lines: Vec<Line> = logs
         .iter()
-        .flat_map(|(member, text)| lines_with_times(&member.host.name, text, args.lines()))
+        .flat_map(|(member, text)| lines_with_times(&member.host.name, text, args.line_limit()))
         .collect();
     // The sort is stable, so each node's lines keep their order.
     lines.sort_by(|one, other| one.time.cmp(&other.time));
@@ -128,8 +128,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         show(context, line);
     }
     for (member, text) in &logs {
-        for gap in text.lines().filter_map(gap_in).take(GAPS_MAX) {
-            context.ui.warn(args.warning(&member.host.name, gap));
+        for gap in text.lines().filter_map(parse_gap).take(GAPS_MAX) {
+            context.ui.warn(args.gap_warning(&member.host.name, gap));
         }
     }
     Error::merge(errors)
@@ -142,7 +142,7 @@ enum LogEvent {
 }
 
 /// Parses a host's JSON notice about missing log lines. Returns `None` for a normal log line.
-fn gap_in(line: &str) -> Option<LogGap> {
+fn parse_gap(line: &str) -> Option<LogGap> {
     serde_json::from_str(line).ok()
 }
 
@@ -153,7 +153,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
     const ROOM_FOR_GAPS: usize = 1_024;
     // The queue must fit the initial backlog, which all hosts send at once.
     let queue_capacity =
-        ROOM_FOR_GAPS + 1_024 + 2 * args.lines().min(1 << 20) * fleet.members.len();
+        ROOM_FOR_GAPS + 1_024 + 2 * args.line_limit().min(1 << 20) * fleet.members.len();
     let (sender, mut receiver) = mpsc::channel(queue_capacity);
     for member in fleet.members.clone() {
         let (sender, request) = (sender.clone(), args.request());
@@ -164,7 +164,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
                 // If the terminal is too slow, drop lines to bound memory usage.
                 let was_dropping = is_dropping;
                 is_dropping = sender.capacity() <= ROOM_FOR_GAPS;
-                let event = match gap_in(text) {
+                let event = match parse_gap(text) {
                     _ if is_dropping && was_dropping => return,
                     _ if is_dropping => LogEvent::Gap(name.clone(), LogGap::Flood),
                     Some(gap) => LogEvent::Gap(name.clone(), gap),
@@ -187,7 +187,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
         tokio::select! {
             event = receiver.recv() => match event {
                 Some(LogEvent::Line(line)) => show(context, &line),
-                Some(LogEvent::Gap(node, gap)) => context.ui.warn(args.warning(&node, gap)),
+                Some(LogEvent::Gap(node, gap)) => context.ui.warn(args.gap_warning(&node, gap)),
                 None => return Ok(()),
             },
             () = context.interrupt.requested() => return Ok(()),
@@ -200,7 +200,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
 /// a lot of memory.
 fn lines_with_times(node: &str, text: &str, count: usize) -> Vec<Line> {
     let mut time = String::new();
-    let lines = text.lines().filter(|line| !line.is_empty() && gap_in(line).is_none());
+    let lines = text.lines().filter(|line| !line.is_empty() && parse_gap(line).is_none());
     lines.take(count.saturating_mul(2)).map(|line| line_with_time(node, line, &mut time)).collect()
 }
 
@@ -224,10 +224,10 @@ fn line_with_time(node: &str, text: &str, last_time: &mut String) -> Line {
 }
 
 fn show(context: &Context, line: &Line) {
-    if context.json() {
+    if context.is_json() {
         context.ui.json(line);
     } else {
-        let node = context.ui.on_stdout(&line.node, Style::Bold);
+        let node = context.ui.style_stdout(&line.node, Style::Bold);
         context.ui.data(format!("{node} {}", line.text));
     }
 }

@@ -63,7 +63,8 @@ async fn up(
     base_port: Option<&str>,
     context: &Context,
 ) -> Result<ExitCode> {
-    let base_port = base_port.map(|text| setup::number("BASE_PORT", text, inventory::BASE_PORTS));
+    let base_port =
+        base_port.map(|text| setup::parse_make_variable("BASE_PORT", text, inventory::BASE_PORTS));
     let base_port = base_port.transpose()?.map(|port| port as u16);
     loopback.create()?;
     let inventory = prepare_inventory(&loopback, base_port, context).await?;
@@ -150,7 +151,7 @@ fn check_ports(inventory: &Inventory, is_new: bool) -> Result<()> {
 async fn wait_until_monitored(context: &Context) -> Result<Option<Value>> {
     let deadline = Instant::now() + FIRST_SCRAPE_TIMEOUT;
     loop {
-        let mut command = paxosctl(&["status", "--wait", "healthy", "-o", "json"])?;
+        let mut command = paxosctl_command(&["status", "--wait", "healthy", "-o", "json"])?;
         let output = command.output().await.map_err(internal("run `paxosctl status`"))?;
         if context.interrupt.is_requested() {
             return Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C"));
@@ -223,7 +224,7 @@ async fn down(loopback: &Loopback, context: &Context) -> Result<()> {
     if sshd::is_running(&loopback.dir) && loopback.copied_from.is_none() {
         // Capture the output instead of printing it, because the commands that it suggests need the
         // sshd, which is about to stop.
-        let mut command = paxosctl(&["stop", "--all", "--yes"])?;
+        let mut command = paxosctl_command(&["stop", "--all", "--yes"])?;
         let output = command.output().await.map_err(internal("run `paxosctl stop`"))?;
         if !output.status.success() {
             let log = loopback.dir.join("stop.log");
@@ -256,7 +257,7 @@ async fn clean(loopback: &Loopback, context: &Context) -> Result<()> {
 
 /// Returns a command that runs this binary against the loopback cluster, even if `PAXOS_INVENTORY`
 /// points elsewhere. That environment variable stays set, so that hints in the output include `-i`.
-fn paxosctl(arguments: &[&str]) -> Result<Command> {
+fn paxosctl_command(arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(std::env::current_exe().map_err(internal("find paxosctl"))?);
     if std::env::var_os("PAXOS_INVENTORY").is_some() {
         command.args(["-i", DEFAULT_INVENTORY]);
@@ -265,9 +266,9 @@ fn paxosctl(arguments: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs a `paxosctl` subcommand, passing its output through to the terminal, and returns its exit
-/// code.
+/// Runs a `paxosctl` subcommand, passing its output through to the terminal, and returns
+/// its exit code.
 async fn run_paxosctl(arguments: &[&str]) -> Result<ExitCode> {
-    let status = paxosctl(arguments)?.status().await.map_err(internal("run paxosctl"))?;
+    let status = paxosctl_command(arguments)?.status().await.map_err(internal("run paxosctl"))?;
     Ok(status.code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)))
 }

@@ -151,7 +151,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             ("", Duration::ZERO, lock, settings)
         }
     };
-    let (wanted, command) = match action {
+    let (member_change, command) = match action {
         Change::Add(_) => (MemberChange::Add(node), Verb::MemberAdd.with(node)),
         Change::Promote(_) => (MemberChange::Promote(node), Verb::MemberPromote.with(node)),
         Change::Rebuild(_) => (MemberChange::Rebuild(node), Verb::MemberRebuild.with(node)),
@@ -188,7 +188,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     };
     let request = apply::request(
         context,
-        Operation::Member(wanted),
+        Operation::Member(member_change),
         desired,
         inventory.all_hosts().collect(),
     );
@@ -207,20 +207,20 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     monitor::update_scrape_targets(&inventory, &fleet, context).await;
     applied.tolerate_failures(context);
     let departed = applied.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
-    if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.json()) {
+    if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.is_json()) {
         context.ui.data(change.describe_redundancy(redundancy));
     }
     let mut is_inventory_changed = change.edit.is_some() && applied.audit_id.is_some();
     if let Some(DepartingMember { name, id, .. }) = departed
-        && let Some(typed_name) = leaving
+        && let Some(requested_name) = leaving
         && !context.global.dry_run
     {
         // Verify the removal, because a compromised host could falsely claim that it was removed,
         // possibly under a made-up id. Query only the other hosts, and check that the host's
         // inventory id has also left the membership. The exception is `member replace n1 n1`, where
         // the listed id belongs to the new member.
-        let is_name_reused = matches!(action, Change::Replace { .. }) && typed_name == node;
-        let listed_host = inventory.host(typed_name).filter(|_| !is_name_reused);
+        let is_name_reused = matches!(action, Change::Replace { .. }) && requested_name == node;
+        let listed_host = inventory.host(requested_name).filter(|_| !is_name_reused);
         let removed_ids = [*id, listed_host.map_or(*id, |host| host.id)];
         let others = deploy::discovery::cluster_state::read_some(&fleet, |host| {
             !removed_ids.contains(&host.id)
@@ -240,7 +240,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         context
             .ui
             .say(format!("{name} is no longer a member, and its id {id} will never be reused"));
-        is_inventory_changed = forget_host(context, &inventory.origin, typed_name, *id);
+        is_inventory_changed =
+            remove_from_inventory(context, &inventory.origin, requested_name, *id);
         if !others.is_removal_persisted(*id) {
             context.ui.warn(format!(
                 "a member that missed the removal still trusts the key of {name}. If this key may \
@@ -252,7 +253,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let result_fields =
         json!({ "redundancy": redundancy, "inventory_changed": is_inventory_changed });
     applied.report(context, change.command.clone(), result_fields);
-    if !is_dry_run && !context.json() {
+    if !is_dry_run && !context.is_json() {
         // Only `add` can be undone. A removed member can never return, and a voter never becomes a
         // learner again.
         let has_added = matches!(change.action, Change::Add(_));
@@ -284,7 +285,7 @@ impl apply::Change for MemberCommand<'_> {
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        run.catch_up_within = self.catch_up_timeout;
+        run.catch_up_timeout = self.catch_up_timeout;
         run.resume = self.command.clone().into();
         if let Some(edit) = &self.edit {
             edit.save(&run, self.node)?;
@@ -316,7 +317,7 @@ impl MemberCommand<'_> {
 /// there. Returns true if the file was changed, and prints a warning otherwise. `id` comes from an
 /// untrusted node, so the host is removed only if it also matches `name`, which comes from the
 /// command line.
-fn forget_host(context: &Context, origin: &str, name: &str, id: u32) -> bool {
+fn remove_from_inventory(context: &Context, origin: &str, name: &str, id: u32) -> bool {
     let path = context.global.inventory.as_path();
     let edit = || -> Result<(), Box<dyn std::error::Error>> {
         if path == Path::new("-") {

@@ -11,8 +11,8 @@ mod url;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::migration::{self, Endpoint, Existing, Finding, Level, Plan, Side, Summary};
-use api::format::{counted, sanitize_text};
+use crate::migration::{self, Endpoint, ExistingKeys, Finding, Level, Plan, Side, Summary};
+use api::format::{pluralize, sanitize_text};
 use serde_json::json;
 
 use self::operator::Terminal;
@@ -26,7 +26,7 @@ use crate::job::Context;
 use crate::ui::Style;
 
 /// How long a migration waits for an unavailable cluster.
-const HOLD: Duration = Duration::from_secs(45);
+const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -42,7 +42,7 @@ pub struct Options {
     #[arg(long)]
     follow: bool,
     /// How long to watch for clients that still write to the source after the cutover.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_or_zero)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration_or_zero)]
     watch: Duration,
     /// Copy only the keys that match this pattern, as in `SCAN MATCH`. Functions are not copied.
     #[arg(long = "match", value_name = "PATTERN")]
@@ -65,7 +65,7 @@ pub struct Options {
     tls: TlsOptions,
 }
 
-fn time_or_zero(text: &str) -> Result<Duration, String> {
+fn parse_duration_or_zero(text: &str) -> Result<Duration, String> {
     if matches!(text, "0" | "0s") { Ok(Duration::ZERO) } else { crate::cli::duration(text) }
 }
 
@@ -88,7 +88,7 @@ pub async fn run(request: Migration, context: &Context) -> Result<()> {
         result = &mut work => result,
         () = context.interrupt.requested() => match terminal.has_switched() {
             true => work.await,
-            false => Err(terminal.with_state(Error::new(Kind::Interrupted, "stopped by Ctrl-C or --timeout"))),
+            false => Err(terminal.add_state_hints(Error::new(Kind::Interrupted, "stopped by Ctrl-C or --timeout"))),
         },
     }
 }
@@ -101,7 +101,7 @@ async fn execute(
     context: &Context,
 ) -> Result<()> {
     let Migration { cluster: cluster_side, options, missing, .. } = request;
-    let url = Url::parse(&options.url, url::password().is_some())
+    let url = Url::parse(&options.url, url::password_from_env().is_some())
         .map_err(|why| Error::usage("invalid Redis server URL").because(why))?;
     let redis = url.endpoint(&options.tls)?;
     // A database in the URL corresponds to database 0 of the cluster.
@@ -109,10 +109,10 @@ async fn execute(
     let (source, target) =
         if *cluster_side == Side::Target { (redis, cluster) } else { (cluster, redis) };
     let existing = match options {
-        _ if *missing => Existing::Keep,
-        Options { delete: true, .. } => Existing::Delete,
-        Options { replace: true, .. } => Existing::Replace,
-        _ => Existing::Refuse,
+        _ if *missing => ExistingKeys::Keep,
+        Options { delete: true, .. } => ExistingKeys::Delete,
+        Options { replace: true, .. } => ExistingKeys::Replace,
+        _ => ExistingKeys::Refuse,
     };
     let plan = Plan {
         source,
@@ -126,7 +126,7 @@ async fn execute(
         let error = terminal
             .take_prompt_error()
             .unwrap_or_else(|| errors::explain(error, &plan, *cluster_side));
-        terminal.with_state(error)
+        terminal.add_state_hints(error)
     };
     if context.global.dry_run {
         return show_findings(
@@ -158,7 +158,7 @@ async fn open_cluster(
     let options = gateway::Options {
         routes: Some(routes.collect()),
         tls: target.tls,
-        hold: HOLD,
+        hold: UNAVAILABLE_TIMEOUT,
         memory_bytes_max: 4 << 30,
         ..gateway::Options::new(target.nodes, (Ipv4Addr::LOCALHOST, 0).into())
     };
@@ -186,7 +186,7 @@ fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
             Level::Problem => ("problem", Style::Bad),
         };
         items.push(json!({ "level": level, "topic": topic, "text": text }));
-        let level = context.ui.on_stdout(&format!("{level:8}"), style);
+        let level = context.ui.style_stdout(&format!("{level:8}"), style);
         lines += &format!("{level} {topic}: {}\n", sanitize_text(text));
     }
     context.ui.finish_progress();
@@ -195,7 +195,7 @@ fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
     }
     match findings.iter().filter(|finding| finding.level == Level::Problem).count() {
         0 => Ok(()),
-        count => Err(Error::new(Kind::Guard, format!("found {}", counted(count, "problem"))).hint(
+        count => Err(Error::new(Kind::Guard, format!("found {}", pluralize(count, "problem"))).hint(
             "nothing was changed. An unsupported command matters only if your applications still \
              use it",
         )),
@@ -209,7 +209,7 @@ fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> 
         context.ui.warn(format!("skipped {}", sanitize_text(&line)));
     }
     let seconds = context.started_at.elapsed().as_secs_f64();
-    let mut text = format!("{verb}ed and compared {} in {seconds:.1} s", counted(*keys, "key"));
+    let mut text = format!("{verb}ed and compared {} in {seconds:.1} s", pluralize(*keys, "key"));
     for (count, label) in [
         (*expiring, "with an expiry time"),
         (*libraries, "function libraries"),

@@ -34,7 +34,7 @@ mod process;
 mod test_alert;
 
 use owner::Owner;
-use process::Detached;
+use process::DetachedProcess;
 
 pub(super) const DIR: &str = ".monitor";
 /// An empty marker file that `render --private` creates, so that the target list keeps using
@@ -65,14 +65,14 @@ pub struct Args {
     grafana_port: u16,
     /// Send alerts to this Alertmanager, such as `http://127.0.0.1:9093`. Separate multiple URLs
     /// with commas. The setting is saved in the directory until you pass other URLs or `none`.
-    #[arg(long, global = true, value_name = "URL", value_parser = alertmanagers)]
+    #[arg(long, global = true, value_name = "URL", value_parser = parse_alertmanagers)]
     alertmanager: Option<Alertmanagers>,
 }
 
 #[derive(Clone, Debug)]
 struct Alertmanagers(Vec<Alertmanager>);
 
-fn alertmanagers(text: &str) -> Result<Alertmanagers, String> {
+fn parse_alertmanagers(text: &str) -> Result<Alertmanagers, String> {
     if text == "none" {
         return Ok(Alertmanagers(Vec::new()));
     }
@@ -120,11 +120,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Action::Render { .. } => {
             let inventory = cluster::load_inventory(context)?;
             let _lock = lock_dir(&dir).await?;
-            write_files(&inventory, &read_nodes(&inventory).await, &args, &dir, context).await?;
+            write_files(&inventory, &read_node_statuses(&inventory).await, &args, &dir, context)
+                .await?;
         }
         Action::Up => run_up(&args, &dir, context).await?,
         Action::TestAlert { within } => test_alert::run(context, *within).await?,
-        Action::Down => bring_down(&dir, context).await?,
+        Action::Down => stop_components(&dir, context).await?,
         Action::Page { program: Some(program) } => {
             page::run_tunnel(context, &cluster::load_inventory_quietly(context)?, program).await?;
         }
@@ -140,19 +141,19 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     let mut inventory = cluster::load_inventory(context)?;
     let _lock = lock_dir(dir).await?;
-    let statuses = read_nodes(&inventory).await;
+    let statuses = read_node_statuses(&inventory).await;
     write_files(&inventory, &statuses, args, dir, context).await?;
     let settings = component_settings(&inventory, args);
     let prometheus = monitor::prometheus_command(dir, &settings);
     if prometheus.find_binary().is_none() {
         return Err(Error::usage("Prometheus is not installed").hint(prometheus.install_hint));
     }
-    bring_up(dir, &prometheus, context).await?;
+    start_component(dir, &prometheus, context).await?;
     let grafana = grafana::command(dir, &settings);
     match grafana.find_binary() {
         Some(_) => {
-            bring_up(dir, &grafana, context).await?;
-            warn_of_broken_dashboards(dir, &grafana, context).await;
+            start_component(dir, &grafana, context).await?;
+            warn_about_broken_dashboards(dir, &grafana, context).await;
         }
         None => context.ui.warn(format!(
             "Grafana is not installed ({}); its dashboards are in {}",
@@ -215,7 +216,7 @@ fn component_settings(inventory: &Inventory, args: &Args) -> ComponentSettings {
 }
 
 /// Returns the status of each node that responds.
-async fn read_nodes(inventory: &Inventory) -> Vec<NodeStatus> {
+async fn read_node_statuses(inventory: &Inventory) -> Vec<NodeStatus> {
     let with_ssh = true;
     let samples = StatusReader::new(inventory, with_ssh).await.samples().await;
     samples.into_iter().flat_map(|sample| sample.outcome).map(|reading| reading.status).collect()
@@ -236,7 +237,7 @@ async fn write_files(
     // Write the marker first, because it determines which addresses go into the files.
     mark_private(dir, matches!(args.action, Action::Render { private: true }))?;
     let members = status::newest_configuration(statuses.iter());
-    let nodes = targets(inventory, members, &routes_for(dir, inventory).await);
+    let nodes = scrape_targets(inventory, members, &routes_for(dir, inventory).await);
 
     let settings = component_settings(inventory, args);
     let mut files = Vec::from_iter(owner.uuid_file());
@@ -246,7 +247,7 @@ async fn write_files(
     monitor::write(dir, &files).map_err(files::dir_error(dir))?;
     // Prometheus picks up a changed target list automatically, but changed rules and intervals need
     // a reload.
-    if let Some(prometheus) = Detached::find(dir, "prometheus") {
+    if let Some(prometheus) = DetachedProcess::find(dir, "prometheus") {
         prometheus.reload();
     }
     context.ui.say(format!("wrote {} files to {}", files.len(), dir.display()));
@@ -260,16 +261,16 @@ fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatu
     Owner {
         name: &inventory.cluster.name,
         uuid,
-        hosts: targets(inventory, None, &Routes::advertised(Port::Http)),
+        hosts: scrape_targets(inventory, None, &Routes::advertised(Port::Http)),
     }
 }
 
 /// Creates or removes the marker file that records `--private`.
 fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
-    let mark = dir.join(PRIVATE_MARKER);
-    match (is_private, mark.exists()) {
-        (true, false) => files::write_atomically(&mark, ""),
-        (false, true) => std::fs::remove_file(&mark).map_err(file_error("remove", &mark)),
+    let marker = dir.join(PRIVATE_MARKER);
+    match (is_private, marker.exists()) {
+        (true, false) => files::write_atomically(&marker, ""),
+        (false, true) => std::fs::remove_file(&marker).map_err(file_error("remove", &marker)),
         _ => Ok(()),
     }
 }
@@ -286,7 +287,7 @@ async fn routes_for(dir: &Path, inventory: &Inventory) -> Routes {
 /// Returns a Prometheus scrape target for each inventory host that is a cluster member, or for
 /// every host if `members` is `None`. Members that are not in the inventory are omitted, because a
 /// host must not control which addresses this machine connects to.
-fn targets(
+fn scrape_targets(
     inventory: &Inventory,
     members: Option<&Configuration>,
     routes: &Routes,
@@ -313,7 +314,7 @@ fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
 /// command that can change the members or their addresses calls this function.
 pub(super) async fn update_scrape_targets(inventory: &Inventory, fleet: &Fleet, context: &Context) {
     // Prometheus may have been started with any `--dir`, so search all processes.
-    let directories = Detached::directories("prometheus");
+    let directories = DetachedProcess::directories("prometheus");
     let directories: BTreeSet<PathBuf> = directories.chain(std::path::absolute(DIR)).collect();
     let list_path = monitor::targets_file(&inventory.cluster.name, &[]).path;
     if context.global.dry_run
@@ -324,8 +325,9 @@ pub(super) async fn update_scrape_targets(inventory: &Inventory, fleet: &Fleet, 
     let cluster = cluster_state::read(fleet).await;
     let Some(members) = cluster.configuration() else { return };
     let owner = owner(inventory, cluster.statuses());
-    for directory in directories.iter().filter(|directory| owner.has_list_in(directory)) {
-        let targets = targets(inventory, Some(members), &routes_for(directory, inventory).await);
+    for directory in directories.iter().filter(|directory| owner.has_target_list_in(directory)) {
+        let targets =
+            scrape_targets(inventory, Some(members), &routes_for(directory, inventory).await);
         let node_list = monitor::targets_file(&inventory.cluster.name, &targets);
         let write_lists = || -> io::Result<bool> {
             if let Some(uuid_file) = owner.uuid_file() {
@@ -360,7 +362,7 @@ fn replace_file(directory: &Path, file: &monitor::File) -> io::Result<bool> {
 }
 
 /// Waits until Grafana has loaded its dashboards, and warns on timeout.
-async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &Context) {
+async fn warn_about_broken_dashboards(dir: &Path, command: &CommandLine, context: &Context) {
     let poll = Poll::within(DASHBOARDS_TIMEOUT, Duration::from_secs(1));
     while let Err(failure) = grafana::check(command.listen).await {
         if !poll.next_try().await {
@@ -415,16 +417,16 @@ async fn warn_about_unscrapable_nodes(inventory: &Inventory, context: &Context) 
 
 /// Starts Prometheus or Grafana in the background if it is not already running, and waits until it
 /// is ready.
-async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Result<()> {
+async fn start_component(dir: &Path, command: &CommandLine, context: &Context) -> Result<()> {
     let name = command.name;
-    let doing = format!("cannot start {name}");
-    if Detached::find(dir, name).is_some() {
+    let summary = format!("cannot start {name}");
+    if DetachedProcess::find(dir, name).is_some() {
         context.ui.say(format!("{name} is already running: {}", command.url));
         return Ok(());
     }
-    if let [taken] = &ports::taken(&[command.listen])[..] {
+    if let [taken] = &ports::describe_conflicts(&[command.listen])[..] {
         // Another process is using the port, for example the Prometheus from a Debian package.
-        return Err(Error::usage(format!("{doing}: {taken}")).hint(format!(
+        return Err(Error::usage(format!("{summary}: {taken}")).hint(format!(
             "stop the process that uses the port, or choose another port with `--{name}-port {0}` \
              (with `make`: PAXOS_{1}_PORT={0})",
             command.listen.port().wrapping_add(10_000),
@@ -433,8 +435,8 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
     }
     let mut child = command
         .prepare(dir)
-        .and_then(|prepared| Detached::start(dir, name, prepared))
-        .map_err(|error| Error::new(Kind::Internal, doing.as_str()).because(error))?;
+        .and_then(|prepared| DetachedProcess::start(dir, name, prepared))
+        .map_err(|error| Error::new(Kind::Internal, summary.as_str()).because(error))?;
     context.ui.step(name, "starting");
     let poll = Poll::within(READY_TIMEOUT, Duration::from_millis(100));
     let failure_reason = loop {
@@ -452,7 +454,7 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
         }
     };
     let log = process::log_file(dir, name);
-    Err(Error::new(Kind::Internal, doing)
+    Err(Error::new(Kind::Internal, summary)
         .because(failure_reason)
         .because(format!("last lines of {}:\n{}", log.display(), last_lines(&log, 6)))
         .hint(
@@ -462,9 +464,9 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
 }
 
 /// Stops the Grafana and Prometheus instances that belong to `dir`.
-async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
+async fn stop_components(dir: &Path, context: &Context) -> Result<()> {
     for name in ["grafana", "prometheus"] {
-        match Detached::find(dir, name) {
+        match DetachedProcess::find(dir, name) {
             None => context.ui.say(format!("{name} is not running")),
             Some(process) => {
                 let has_stopped_in_time = process.stop(STOP_TIMEOUT).await.map_err(|cause| {
@@ -505,7 +507,7 @@ mod tests {
             http: "127.0.0.1:22".to_owned(),
         };
         let members = Configuration { members: vec![member(1), member(2)], ..Default::default() };
-        let targets = targets(&inventory, Some(&members), &Routes::advertised(Port::Http));
+        let targets = scrape_targets(&inventory, Some(&members), &Routes::advertised(Port::Http));
         assert_eq!(targets.iter().map(|it| &*it.address).collect::<Vec<_>>(), ["10.0.0.1:7381"]);
     }
 

@@ -18,7 +18,7 @@ use deploy::remote::fleet::{Fleet, Member};
 use hosts::Inventory;
 
 use self::report::Report;
-use super::restore::{self, Restore, Source, Start};
+use super::restore::{self, Restore, Source, StartOptions};
 use crate::apply::confirm_risks;
 use crate::cluster;
 use crate::error::file_error;
@@ -53,10 +53,10 @@ pub struct Args {
     #[arg(long, requires = "accept_data_loss")]
     accept_damage: bool,
     #[command(flatten)]
-    start: Start,
+    start: StartOptions,
 }
 
-const DOING: &str = "cannot recover the cluster";
+const ERROR_SUMMARY: &str = "cannot recover the cluster";
 /// Hint for a node that is still running although the user removed its host from the inventory.
 const STILL_RUNNING_HINT: &str = "add the running node's host back to the inventory; \
                           `paxosctl status` then shows why the cluster has no leader";
@@ -75,7 +75,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             "--accept-data-loss names the cluster `{other}`, but this is the cluster `{name}`"
         )));
     }
-    let series = series(&inventory);
+    let series = backup_prefix(&inventory);
     let default_path = PathBuf::from(backup_file::name(&series));
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let fleet = cluster::connect_all(context, &inventory).await;
@@ -106,7 +106,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
-    deploy::discovery::crashes::ensure_no_skip_needed(DOING, &inventory, &facts)?;
+    deploy::discovery::crashes::ensure_no_skip_needed(ERROR_SUMMARY, &inventory, &facts)?;
     let path = args.out.unwrap_or(default_path);
     let file = path.display();
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover`
@@ -118,7 +118,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
              `paxosctl restore --set-aside {file}` starts a new cluster from it"
         )));
     }
-    let fresh_uuid = &cluster::random(16)?;
+    let fresh_uuid = &cluster::random_hex(16)?;
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid };
     let plan = plan::read_disks(&desired, &facts)?;
     let recover = Recover {
@@ -156,7 +156,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let what = "recover: read the remaining disks";
     let lock = &args.start.lock;
     let (_, (explanation, report)) =
-        lock.hold(context, &inventory, &fleet, what, &recover.progress, read).await?;
+        lock.run_with_lock(context, &inventory, &fleet, what, &recover.progress, read).await?;
     context.ui.say_lines(&explanation);
     let corruption = report.corruption();
     if let Some(corruption) = &corruption {
@@ -175,8 +175,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                  with this data and its users instead?"
             );
             confirm(question, corruption.is_some())?;
-            let mark = backup_file::unfinished_marker(&path);
-            files::write_atomically(&mark, "")
+            let marker = backup_file::unfinished_marker(&path);
+            files::write_atomically(&marker, "")
         },
         lost: report.lost,
         previous: recover.previous,
@@ -198,7 +198,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Returns the file name prefix of the backups that `recover` writes for this cluster. Clusters are
 /// distinguished by their host addresses here, because the uuid changes during a recovery.
-fn series(inventory: &Inventory) -> String {
+fn backup_prefix(inventory: &Inventory) -> String {
     let address = |host: &hosts::Host| format!("{} {}\n", host.address, host.peer_endpoint());
     let addresses: String = inventory.hosts.iter().map(address).collect();
     let name = format!("{}-recovered", inventory.cluster.name);
@@ -238,8 +238,15 @@ impl Recover<'_> {
     /// Returns an error if a `lost` member is running. Otherwise returns the names of those whose
     /// state is unknown.
     async fn ensure_stopped(&self, fleet: &Fleet, lost: &[LostMember]) -> Result<Vec<String>> {
-        ensure_not_running(fleet, lost, &self.previous, self.stopped, DOING, STILL_RUNNING_HINT)
-            .await
+        ensure_not_running(
+            fleet,
+            lost,
+            &self.previous,
+            self.stopped,
+            ERROR_SUMMARY,
+            STILL_RUNNING_HINT,
+        )
+        .await
     }
 
     /// Stops the nodes and writes the data from their disks to the new file `path`. Returns a
@@ -255,7 +262,7 @@ impl Recover<'_> {
         let current_plan = plan::read_disks(self.desired, &host_facts)?;
         let ids = |plan: &Plan| plan.hosts.iter().map(|host| host.id).collect::<Vec<u32>>();
         if ids(&current_plan) != ids(shown) || current_plan.exceeds(shown) {
-            return Err(plan::outdated());
+            return Err(plan::outdated_plan_error());
         }
         // Create the file first, so that no node is stopped if this fails.
         let created = local_file::create_private(path).map_err(file_error("write", path));
@@ -263,18 +270,19 @@ impl Recover<'_> {
         let stop_and_save = async {
             let run = Run::new(self.desired.inventory, &current_plan, fleet, &self.progress);
             run.execute().await?;
-            let (found, report) = self.survey(fleet, &current_plan, &host_facts).await?;
+            let (found, report) =
+                self.read_stopped_disks(fleet, &current_plan, &host_facts).await?;
             let directory = local_file::parent_dir(path);
             let (CopiedSnapshot { facts, .. }, merged) =
                 surviving_disks::merge(&found, directory, &mut file, &self.progress).await?;
             backup_file::finish(partial, file, path, &facts, self.desired.releases).await?;
-            let place = format!("{} ({} keys)", path.display(), facts.keys);
+            let location = format!("{} ({} keys)", path.display(), facts.keys);
             let report = Report { merged, ..report };
-            let explanation = report.explain(&place, backup_file::last_write(&facts));
+            let explanation = report.explain(&location, backup_file::last_write(&facts));
             Ok((explanation + &backup_file::describe_restored_users(Some(&facts)), report))
         };
         match stop_and_save.await {
-            Ok(done) => Ok(done),
+            Ok(executed_plan) => Ok(executed_plan),
             Err(error) => {
                 Err(restart_stopped_nodes(self.desired.inventory, fleet, &current_plan, error)
                     .await)
@@ -282,18 +290,18 @@ impl Recover<'_> {
         }
     }
 
-    /// Reads the disks of the stopped nodes (the hosts in `done`), or only those listed in
+    /// Reads the disks of the stopped nodes (the hosts in `executed_plan`), or only those listed in
     /// `--from`. Fails if the old cluster can still make progress.
-    async fn survey(
+    async fn read_stopped_disks(
         &self,
         fleet: &Fleet,
-        done: &Plan,
+        executed_plan: &Plan,
         facts: &AllFacts,
     ) -> Result<(Vec<(Member, Survey)>, Report)> {
         let mut report = Report::default();
         let (mut chosen_ids, mut unstartable_ids, mut trusted_ids) =
             (Vec::new(), Vec::new(), Vec::new());
-        for host in &done.hosts {
+        for host in &executed_plan.hosts {
             if !self.from.is_empty() && !self.from.contains(&host.name) {
                 report.excluded.push(host.name.clone());
                 continue;
@@ -334,7 +342,7 @@ impl Recover<'_> {
             surveys.push((member, survey));
         }
         let disks = Vec::from_iter(surveys.iter().map(|(member, disk)| (member.host.id, disk)));
-        report.lost = surviving_disks::lost(&disks, &unstartable_ids)?;
+        report.lost = surviving_disks::find_lost_members(&disks, &unstartable_ids)?;
         report.unknown = self.ensure_stopped(fleet, &report.lost).await?;
         Ok((surveys, report))
     }
@@ -345,15 +353,15 @@ fn has_diverged(facts: &Facts) -> bool {
     matches!(facts.start_error_reason(), Some(Reason::Diverged | Reason::ReplayMismatch))
 }
 
-/// Restarts the nodes that `done` stopped, and returns `error` with a hint that says whether the
-/// restart succeeded.
+/// Restarts the nodes that `executed_plan` stopped, and returns `error` with a hint that says
+/// whether the restart succeeded.
 async fn restart_stopped_nodes(
     inventory: &Inventory,
     fleet: &Fleet,
-    done: &Plan,
+    executed_plan: &Plan,
     error: Error,
 ) -> Error {
-    let stopped = done.stopped_hosts(inventory);
+    let stopped = executed_plan.stopped_hosts(inventory);
     if stopped.is_empty() {
         return error;
     }
@@ -391,7 +399,7 @@ mod tests {
         let [a, b] = ["10.0.0.1", "10.0.0.2"].map(|address| {
             let host = format!("[[host]]\nname = \"n1\"\nid = 1\naddress = \"{address}\"");
             let text = format!("schema = 1\ncluster.name = \"demo\"\n{host}");
-            series(&hosts::parse(&text, "demo.toml", Path::new("/")).unwrap())
+            backup_prefix(&hosts::parse(&text, "demo.toml", Path::new("/")).unwrap())
         });
         assert_ne!(a, b);
     }

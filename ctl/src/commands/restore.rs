@@ -46,12 +46,12 @@ pub struct Args {
     #[arg(long)]
     pub drill: bool,
     #[command(flatten)]
-    pub start: Start,
+    pub start: StartOptions,
 }
 
 /// Options for starting the new cluster, shared by `restore` and `recover`.
 #[derive(Debug, clap::Args)]
-pub struct Start {
+pub struct StartOptions {
     /// Members of the old cluster that you know are stopped. Needed only if an unknown process is
     /// using such a member's address.
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
@@ -102,7 +102,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let desired = DesiredState {
         inventory: &inventory,
         releases: &releases,
-        fresh_uuid: &cluster::random(16)?,
+        fresh_uuid: &cluster::random_hex(16)?,
     };
     let restore = Restore {
         command: Verb::Restore,
@@ -111,7 +111,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         set_aside: args.set_aside,
         start: &args.start,
         confirm: &|| context.ui.confirm(&question),
-        lost: lost_members::outside(&inventory, &facts),
+        lost: lost_members::outside_inventory(&inventory, &facts),
         previous: PreviousCluster::of(&inventory, &facts),
         source: Source::of(args.drill, found.as_ref(), context),
         still_running_hint: STILL_RUNNING_HINT,
@@ -168,7 +168,7 @@ pub struct Restore<'a> {
     pub desired: &'a DesiredState<'a>,
     pub file: BackupFile,
     pub set_aside: bool,
-    pub start: &'a Start,
+    pub start: &'a StartOptions,
     pub confirm: &'a dyn Fn() -> Result<()>,
     /// Members of the old cluster that must not be running when the new cluster starts.
     pub lost: Vec<LostMember>,
@@ -212,14 +212,14 @@ impl Restore<'_> {
     /// Returns an error if a member of the old cluster is running. Otherwise returns the names of
     /// those whose state is unknown.
     async fn ensure_stopped(&self, fleet: &Fleet) -> Result<Vec<String>> {
-        let doing = "cannot start a new cluster from a backup";
+        let summary = "cannot start a new cluster from a backup";
         let (lost, stopped) = (&self.lost, &self.start.stopped);
         let unknown = ensure_not_running(
             fleet,
             lost,
             &self.previous,
             stopped,
-            doing,
+            summary,
             self.still_running_hint,
         );
         let mut unknown = BTreeSet::from_iter(unknown.await?);
@@ -242,7 +242,7 @@ impl Change for Restore<'_> {
         self.accepted_risks
     }
 
-    fn record_nodes(&self, _: &Context) {
+    fn record_node_changes(&self, _: &Context) {
         // Ignore the error: only `recover` writes this marker file, so it does not exist after a
         // plain `restore`.
         let _ = std::fs::remove_file(backup_file::unfinished_marker(&self.file.path));
@@ -256,7 +256,7 @@ impl Change for Restore<'_> {
         Ok(())
     }
 
-    fn healthy_within(&self) -> Duration {
+    fn health_timeout(&self) -> Duration {
         self.start.settle
     }
 
@@ -289,14 +289,14 @@ mod tests {
         let inventory = &hosts::parse(text, "demo.toml", Path::new("/tmp")).unwrap();
         let desired = &DesiredState { inventory, releases: &BTreeMap::new(), fresh_uuid: "" };
         let options =
-            Start::augment_args(clap::Command::new("restore")).get_matches_from(["restore"]);
+            StartOptions::augment_args(clap::Command::new("restore")).get_matches_from(["restore"]);
         let member = TcpListener::bind("127.0.0.1:0").unwrap();
         let restore = Restore {
             command: Verb::Restore,
             desired,
             file: BackupFile::default(),
             set_aside: true,
-            start: &Start::from_arg_matches(&options).unwrap(),
+            start: &StartOptions::from_arg_matches(&options).unwrap(),
             confirm: &|| Ok(()),
             lost: vec![LostMember {
                 name: "n2".to_owned(),

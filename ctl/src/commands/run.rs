@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::format::grouped;
+use api::format::group_digits;
 use api::status::{self, Ballot, NodeStatus};
 use clap::builder::ArgPredicate::IsPresent;
 use serde_json::{Value, json};
@@ -89,18 +89,18 @@ const OUTPUT_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs a local cluster with a gateway and test clients. The exit code indicates whether the data
 /// is correct.
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
-    let servers = setup::number("SERVERS", &args.servers, 1..=SERVERS_MAX)?;
+    let servers = setup::parse_make_variable("SERVERS", &args.servers, 1..=SERVERS_MAX)?;
     let clients_min = u32::from(args.steady);
-    let clients = setup::number("CLIENTS", &args.clients, clients_min..=CLIENTS_MAX)?;
-    let mut behaviour = setup::behaviour(&args.config)?;
+    let clients = setup::parse_make_variable("CLIENTS", &args.clients, clients_min..=CLIENTS_MAX)?;
+    let mut behaviour = setup::load_preset(&args.config)?;
     if args.chaos.chaos {
         behaviour.chaos = true;
         // The report is written to this directory. Create it now, so that this cannot fail after
         // the whole run.
         crate::files::create_writable_dir(&args.dir)?;
         if servers < chaos::SERVERS_MIN {
-            let doing = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
-            return Err(Error::usage(doing).because("a smaller cluster cannot survive any fault"));
+            let summary = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
+            return Err(Error::usage(summary).because("a smaller cluster cannot survive any fault"));
         }
     }
     setup::check_base_port(args.base_port, servers)?;
@@ -135,7 +135,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let _announced = discovery::announce(&cluster.spec.dir)?;
     context.ui.say(format!("starting {servers} servers and a gateway on this machine"));
     let cluster_info = ClusterInfo::of(&cluster, args.chaos.chaos);
-    let is_live = context.ui.stdout_is_live && !context.json();
+    let is_live = context.ui.stdout_is_live && !context.is_json();
     if !is_live {
         for line in cluster_info.lines() {
             context.ui.say(line);
@@ -160,9 +160,10 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
                 }));
             }
         });
-        let (clients, lasts) = (clients as usize, args.duration);
+        let (clients, run_duration) = (clients as usize, args.duration);
         let chaos =
-            chaos::run(&args.chaos, clients, lasts, &mut cluster, &gateway, show, context).await;
+            chaos::run(&args.chaos, clients, run_duration, &mut cluster, &gateway, show, context)
+                .await;
         stop(gateway, &mut cluster, context).await;
         chaos.publish(&args.dir, context)?;
         return Ok(exit_code(&chaos.verdict));
@@ -178,7 +179,10 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         if is_live {
             context.ui.show_live(cluster_info.view(&reading));
         } else if is_line_due {
-            context.print(observer.as_json(&cluster, &reading), observer.line(&cluster, &reading));
+            context.print(
+                observer.as_json(&cluster, &reading),
+                observer.status_line(&cluster, &reading),
+            );
         }
     };
     load::repeat(refresh, REFRESH_INTERVAL, args.duration, context).await;
@@ -199,11 +203,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     match &verification.verdict {
         Verdict::Holds if args.steady && observer.elections > 0 => {
             let logs = cluster.spec.dir.join("n*").join("stderr.log");
-            let doing = format!(
+            let summary = format!(
                 "unexpected elections: {}; `--steady` allows only the initial election",
                 observer.elections
             );
-            Err(Error::new(Kind::Degraded, doing)
+            Err(Error::new(Kind::Degraded, summary)
                 .because(
                     "unless a warning above reports that a node exited, the elections were caused \
                      by delays on this machine",
@@ -243,16 +247,16 @@ async fn stop(gateway: LocalGateway, cluster: &mut LocalCluster, context: &Conte
 struct Observer<'a> {
     context: &'a Context,
     stats: Arc<Stats>,
-    led_by: Option<(u32, Ballot)>,
+    last_leadership: Option<(u32, Ballot)>,
     /// Number of elections after the first, including those that the same node won again.
     elections: u64,
     /// The `leader_changes` counter when this run's first leader was seen. It is the baseline for
     /// counting later changes.
-    earlier_changes: Option<u64>,
+    initial_leader_changes: Option<u64>,
     leader_changes: u64,
     leader: Option<String>,
-    last_line: Instant,
-    /// The client counters for the last output interval, which ended at `last_line` and lasted
+    last_output_at: Instant,
+    /// The client counters for the last output interval, which ended at `last_output_at` and lasted
     /// `recent_seconds` (about one second).
     recent: Counts,
     recent_seconds: f64,
@@ -263,12 +267,12 @@ impl<'a> Observer<'a> {
         Observer {
             context,
             stats,
-            led_by: None,
+            last_leadership: None,
             elections: 0,
-            earlier_changes: None,
+            initial_leader_changes: None,
             leader_changes: 0,
             leader: None,
-            last_line: Instant::now(),
+            last_output_at: Instant::now(),
             recent: Counts::default(),
             recent_seconds: 1.0,
         }
@@ -277,18 +281,18 @@ impl<'a> Observer<'a> {
     async fn read(&mut self, cluster: &mut LocalCluster) -> Vec<Option<NodeStatus>> {
         let statuses = cluster.statuses().await;
         self.supervise_nodes(cluster);
-        self.note_leader(&statuses);
+        self.record_leader(&statuses);
         statuses
     }
 
     /// If `OUTPUT_INTERVAL` has elapsed, saves that interval's client counters in `recent`, starts
     /// a new interval, and returns true.
     fn begin_interval(&mut self) -> bool {
-        let is_due = self.last_line.elapsed() >= OUTPUT_INTERVAL;
+        let is_due = self.last_output_at.elapsed() >= OUTPUT_INTERVAL;
         if is_due {
             self.recent = self.stats.interval();
-            self.recent_seconds = self.last_line.elapsed().as_secs_f64();
-            self.last_line = Instant::now();
+            self.recent_seconds = self.last_output_at.elapsed().as_secs_f64();
+            self.last_output_at = Instant::now();
         }
         is_due
     }
@@ -301,11 +305,12 @@ impl<'a> Observer<'a> {
     /// Reports nodes that have died, and restarts any node for which the user ran `paxosctl start`.
     fn supervise_nodes(&mut self, cluster: &mut LocalCluster) {
         for node in &mut cluster.nodes {
-            if let Err(died) = node.check_running() {
+            if let Err(exit_error) = node.check_running() {
                 // Mark the node as stopped, so that its death is reported only once.
                 node.kill();
-                let died = died.to_string();
-                let (headline, last_lines) = died.split_once('\n').unwrap_or((&died, ""));
+                let exit_error = exit_error.to_string();
+                let (headline, last_lines) =
+                    exit_error.split_once('\n').unwrap_or((&exit_error, ""));
                 self.context.ui.warn(headline);
                 self.context.ui.say_lines(last_lines);
                 self.context.ui.say(format!(
@@ -325,22 +330,23 @@ impl<'a> Observer<'a> {
     }
 
     /// Records the current leader, and counts the elections and leader changes of this run.
-    fn note_leader(&mut self, statuses: &[Option<NodeStatus>]) {
+    fn record_leader(&mut self, statuses: &[Option<NodeStatus>]) {
         let status = status::leader(statuses.iter().flatten());
         self.leader = status.map(|status| status.name.clone());
         if let Some(status) = status {
             let leadership = (status.id, status.ballot);
-            if self.led_by.is_some_and(|before| before != leadership) {
+            if self.last_leadership.is_some_and(|before| before != leadership) {
                 self.elections += 1;
             }
-            let changes_at_start = *self.earlier_changes.get_or_insert(status.leader_changes);
+            let changes_at_start =
+                *self.initial_leader_changes.get_or_insert(status.leader_changes);
             self.leader_changes = status.leader_changes.saturating_sub(changes_at_start);
-            self.led_by = Some(leadership);
+            self.last_leadership = Some(leadership);
         }
     }
 
     /// Returns the status line that replaces the live view if stdout is not a terminal.
-    fn line(&self, cluster: &LocalCluster, reading: &Reading) -> String {
+    fn status_line(&self, cluster: &LocalCluster, reading: &Reading) -> String {
         let followers = cluster.nodes.iter().zip(reading.statuses);
         let followers = followers.filter(|(node, _)| Some(&node.name) != self.leader.as_ref());
         let lags = followers.map(|(node, status)| match status {
@@ -348,10 +354,10 @@ impl<'a> Observer<'a> {
             None => format!("{} down", node.name),
         });
         let lags = lags.collect::<Vec<String>>().join(", ");
-        let [time, leader, chosen] = reading.consensus();
+        let [time, leader, chosen] = reading.consensus_summary();
         let mut facts = vec![format!("{time:>5}"), leader, chosen];
         if self.stats.clients() > 0 {
-            facts.extend(reading.clients());
+            facts.extend(reading.client_summary());
         }
         format!("{}  lag {}", facts.join("  "), if lags.is_empty() { "-" } else { &lags })
     }
@@ -416,7 +422,8 @@ impl<'a> Observer<'a> {
         let (style, verdict) = match &verification.verdict {
             Verdict::Holds => {
                 let [keys, operations] =
-                    [verification.audit.keys_checked, verification.recorded as u64].map(grouped);
+                    [verification.audit.keys_checked, verification.recorded as u64]
+                        .map(group_digits);
                 let text = format!(
                     "passed: {keys} keys were checked, and every acknowledged write was executed \
                      exactly once; {operations} recorded operations are linearizable"
@@ -429,7 +436,8 @@ impl<'a> Observer<'a> {
         let Args { servers, clients, config, .. } = args;
         let speed = (counts.writes_ok as f64 / seconds) as u64;
         let [writes, speed, reads, rejected, unknown] =
-            [counts.writes_ok, speed, counts.reads_ok, counts.failed, counts.unknown].map(grouped);
+            [counts.writes_ok, speed, counts.reads_ok, counts.failed, counts.unknown]
+                .map(group_digits);
         let (leader, changes) = (self.leader.as_deref().unwrap_or("none"), self.leader_changes);
         let mut view = View::default();
         view.empty_line();

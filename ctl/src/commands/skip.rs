@@ -62,7 +62,7 @@ impl Change for Args {
         context.ui.confirm("Skip this request permanently?")
     }
 
-    fn healthy_within(&self) -> Duration {
+    fn health_timeout(&self) -> Duration {
         self.settle
     }
 }

@@ -59,7 +59,7 @@ pub enum Action {
     RollBack,
 }
 
-struct Installed<'a> {
+struct StartCommand<'a> {
     action: Action,
     /// The command as the user would type it, including its `-n` and `-l` options.
     command: Command,
@@ -104,22 +104,22 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
         tested.map_err(|error| error.and_hint("no host was rebooted"))?;
     }
     let command_text = command.to_string();
-    let installed = Installed { action, command, inventory: &inventory, options: &options };
+    let start_command = StartCommand { action, command, inventory: &inventory, options: &options };
     let applied =
-        apply(context, &request, &fleet, &options.lock, &command_text, &installed).await?;
+        apply(context, &request, &fleet, &options.lock, &command_text, &start_command).await?;
     if applied.report(context, verb, Value::Null) {
-        installed.suggest_next_steps(&applied.plan, context);
+        start_command.suggest_next_steps(&applied.plan, context);
     }
     applied.into_result()
 }
 
-impl Change for Installed<'_> {
+impl Change for StartCommand<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         cluster::ensure_none_skipped(&request.selected, errors, self.options.skip_unreachable)?;
         request.draft(Group::Nodes, facts)
     }
 
-    fn healthy_within(&self) -> Duration {
+    fn health_timeout(&self) -> Duration {
         self.options.settle
     }
 
@@ -131,7 +131,7 @@ impl Change for Installed<'_> {
     /// way to roll back.
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         if let Action::Reboot { boot_timeout } = self.action {
-            run.boots_within = boot_timeout;
+            run.boot_timeout = boot_timeout;
         }
         run.resume = self.command.clone().into();
         let outcome = run.execute().await;
@@ -165,7 +165,7 @@ fn with_failed_rollback_hint(error: Error) -> Error {
     )
 }
 
-impl Installed<'_> {
+impl StartCommand<'_> {
     fn suggest_next_steps(&self, plan: &Plan, context: &Context) {
         // The suggested undo command names only the nodes that were started. `stop --all` would
         // also stop the nodes that were already running.

@@ -68,25 +68,25 @@ pub struct Args {
     every: Duration,
     /// Wait until the cluster reaches this state, or until --timeout expires [default: 60s].
     #[arg(long, value_name = "STATE", conflicts_with = "watch")]
-    wait: Option<Wanted>,
+    wait: Option<TargetState>,
     /// Do not fall back to ssh for nodes whose HTTP port is unreachable.
     #[arg(long)]
     no_ssh: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Wanted {
+enum TargetState {
     /// All voters are healthy, and no gateway or alert degrades the cluster.
     Healthy,
     /// The cluster serves requests, with or without full redundancy.
     Available,
 }
 
-impl Wanted {
+impl TargetState {
     fn is_met_by(self, status: &ClusterStatus) -> bool {
         match self {
-            Wanted::Healthy => status.verdict == Health::Healthy,
-            Wanted::Available => matches!(status.verdict, Health::Healthy | Health::Degraded),
+            TargetState::Healthy => status.verdict == Health::Healthy,
+            TargetState::Available => matches!(status.verdict, Health::Healthy | Health::Degraded),
         }
     }
 }
@@ -134,14 +134,14 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         };
     }
     let (mut status, services) = match args.wait {
-        Some(wanted) => wait(&args, wanted, context, &reader).await,
+        Some(target_state) => wait(&args, target_state, context, &reader).await,
         None => {
             let within = context.global.timeout.unwrap_or(READ_TIMEOUT);
             let (mut status, mut services) =
                 tokio::join!(reader.read_once(within), read_services(within));
             // If the user was prompted for a sudo password, the first poll has probably timed out
             // while they typed it, so poll again.
-            if sudo::was_typed().await {
+            if sudo::was_password_entered().await {
                 let with_ssh = true;
                 reader = StatusReader::new(&inventory, with_ssh).await;
                 (status, services) =
@@ -159,11 +159,11 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
             .retain(|hint| status.hints.iter().all(|shown| shown.to_string() != hint.to_string()));
         status.hints.extend(details.hints.drain(..).map(Hint::from));
     }
-    match context.json() {
+    match context.is_json() {
         true => context.ui.json(&job::merge(services.json(&status), details.json)),
         false => context.ui.data(context.ui.fit(&view(context, &status, &services, &details.text))),
     }
-    let has_wanted_state = args.wait.is_some_and(|wanted| wanted.is_met_by(&status));
+    let has_wanted_state = args.wait.is_some_and(|target_state| target_state.is_met_by(&status));
     Ok(if has_wanted_state { ExitCode::SUCCESS } else { status.verdict.exit_code().into() })
 }
 
@@ -209,27 +209,27 @@ async fn watch(
     reader: &StatusReader,
     services: &RefCell<Services>,
 ) -> ExitCode {
-    let is_live = context.ui.stdout_is_live && !context.json();
+    let is_live = context.ui.stdout_is_live && !context.is_json();
     let mut shown_hints = Vec::new();
     loop {
-        let began = Instant::now();
+        let poll_start = Instant::now();
         let mut status = reader.read_once(READ_TIMEOUT).await;
         services.borrow().evaluate(&reader.logins.inventory, &mut status);
         if is_live {
             context.ui.show_live(view(context, &status, &services.borrow(), ""));
-        } else if context.json() {
+        } else if context.is_json() {
             context.ui.json(&services.borrow().json(&status));
         } else {
             context.ui.data(status.headline());
             // Print new hints regardless of the verdict: a healthy cluster can have hints too, for
             // example about a modified binary.
             let new = status.hints.iter().filter(|hint| !shown_hints.contains(*hint));
-            for hint in context.ui.merged(new.cloned()) {
+            for hint in context.ui.merge_messages(new.cloned()) {
                 context.ui.hint(hint.to_string());
             }
             shown_hints.clone_from(&status.hints);
         }
-        let until_next_reading = args.every.saturating_sub(began.elapsed());
+        let until_next_reading = args.every.saturating_sub(poll_start.elapsed());
         tokio::select! {
             () = tokio::time::sleep(until_next_reading) => {}
             () = context.interrupt.requested() => return status.verdict.exit_code().into(),
@@ -237,11 +237,11 @@ async fn watch(
     }
 }
 
-/// Polls the cluster until it reaches the `wanted` state or the timeout expires. Returns the last
-/// result.
+/// Polls the cluster until it reaches the `target_state` state or the timeout expires. Returns the
+/// last result.
 async fn wait(
     args: &Args,
-    wanted: Wanted,
+    target_state: TargetState,
     context: &Context,
     reader: &StatusReader,
 ) -> (ClusterStatus, Services) {
@@ -249,24 +249,24 @@ async fn wait(
     let deadline = Instant::now() + time_limit;
     let mut shown_hint = String::new();
     loop {
-        let began = Instant::now();
-        let time_left = deadline.saturating_duration_since(began);
+        let poll_start = Instant::now();
+        let time_left = deadline.saturating_duration_since(poll_start);
         let mut status = reader.read_once(time_left.min(READ_TIMEOUT)).await;
         let mut services = Services::default();
         // Read the gateways and the monitor only once the nodes are healthy, because they can only
         // change the verdict from healthy to degraded.
-        if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
+        if target_state == TargetState::Healthy && target_state.is_met_by(&status) {
             let within = deadline.saturating_duration_since(Instant::now()).min(READ_TIMEOUT);
             services = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
             services.evaluate(&reader.logins.inventory, &mut status);
         }
-        let has_wanted_state = wanted.is_met_by(&status);
+        let has_wanted_state = target_state.is_met_by(&status);
         // Also stop if the nodes have diverged, because waiting does not fix that.
         let is_over = has_wanted_state
             || context.interrupt.is_requested()
             || status.verdict == Health::Divergent;
-        let took = began.elapsed();
-        let pause = pause(args.every, time_left.saturating_sub(took), took);
+        let took = poll_start.elapsed();
+        let pause = next_poll_delay(args.every, time_left.saturating_sub(took), took);
         let Some(pause) = pause.filter(|_| !is_over) else { return (status, services) };
         let first_hint = status.hints.first().map(Hint::to_string).unwrap_or_default();
         if first_hint != shown_hint {
@@ -287,7 +287,7 @@ async fn wait(
 /// Returns the delay before the next poll, which must finish within the remaining time `left`.
 /// Returns `None` if there is not enough time for another poll. `took` is the duration of the last
 /// poll.
-fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
+fn next_poll_delay(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
     let longest_pause = left.checked_sub(took + SPARE_TIME)?;
     Some(every.min(longest_pause))
 }
@@ -302,10 +302,12 @@ fn view(context: &Context, status: &ClusterStatus, services: &Services, details:
         Health::Unavailable | Health::Divergent => Style::Bad,
     };
     let verdict_word = status.verdict.to_string();
-    view.facts(status.facts().into_iter().chain(services.client_impact()).map(|fact| {
-        let style = if fact == verdict_word { style } else { Style::Plain };
-        Cell::new(fact, style)
-    }));
+    view.facts(status.headline_segments().into_iter().chain(services.client_impact()).map(
+        |fact| {
+            let style = if fact == verdict_word { style } else { Style::Plain };
+            Cell::new(fact, style)
+        },
+    ));
     let head = [&COLUMNS[..], &[VERSION_COLUMN]].concat();
     let rows = status.rows.iter().map(|row| {
         let style = if row.reason.is_some() { Style::Bad } else { Style::Plain };
@@ -314,13 +316,14 @@ fn view(context: &Context, status: &ClusterStatus, services: &Services, details:
     view.table(&head, if details.is_empty() { &OPTIONAL_COLUMNS } else { &[] }, rows);
     let leader_ballot = status.leader.as_ref().map(|leader| leader.ballot);
     view.note(legend(leader_ballot.or_else(|| status.rows.iter().find_map(|row| row.ballot))));
-    let risks: Vec<&str> = status.insecure.iter().filter_map(|setting| risk(setting)).collect();
+    let risks: Vec<&str> =
+        status.insecure.iter().filter_map(|setting| describe_risk(setting)).collect();
     if !risks.is_empty() {
         view.note([format!("INSECURE = {}", risks.join("; "))]);
     }
     view.verbatim(details);
     services.show(&mut view, !details.is_empty());
-    for hint in context.ui.merged(status.hints.clone()) {
+    for hint in context.ui.merge_messages(status.hints.clone()) {
         view.text("hint: ", context.ui.complete_hint(&hint.to_string()));
     }
     view
@@ -343,7 +346,7 @@ pub fn legend(ballot: Option<Ballot>) -> Vec<String> {
 }
 
 /// Explains the security risk of a setting listed in [`ClusterStatus::insecure`].
-fn risk(setting: &str) -> Option<&'static str> {
+fn describe_risk(setting: &str) -> Option<&'static str> {
     match setting {
         api::status::NodeStatus::OPEN_CLIENTS => Some("clients need no password"),
         api::status::NodeStatus::PLAIN_PEERS => Some("traffic between nodes is not encrypted"),
@@ -387,7 +390,7 @@ impl StatusReader {
                 max_lag_slots: inventory.guard.max_lag_slots,
                 voters: inventory.voters().map(|host| host.id).collect(),
             },
-            fallback: with_ssh.then(|| through_ssh(logins.clone())),
+            fallback: with_ssh.then(|| ssh_fallback(logins.clone())),
             hosts: inventory.hosts.clone(),
             logins,
         }
@@ -402,7 +405,7 @@ impl StatusReader {
         let mut status = health::evaluate(&samples, &self.expectations);
         let ((mut host_hints, facts), unfinished_hint) = tokio::join!(
             self.diagnose(&samples, status.verdict, deadline),
-            timeout_at(deadline.into(), self.unfinished(&status.rows))
+            timeout_at(deadline.into(), self.unfinished_command_hint(&status.rows))
         );
         let lost_data_hint = lost_cluster::advice(self.hosts.len(), &facts)
             .or_else(|| lost_cluster::advice_for_majority(&self.logins.inventory, &facts));
@@ -488,7 +491,7 @@ impl StatusReader {
                     .map(|it| it.hint());
                 let hint = |problem| Hint::from(diagnosis::of(&member.host, problem).message());
                 let failed_start = FailedStart::of(&member.host, &found).filter(|_| is_unread);
-                let is_explained = failed_start.is_some_and(|it| it.explains_directories());
+                let is_explained = failed_start.is_some_and(|it| it.explains_directory_problems());
                 let problems = found.problems.iter().filter(|_| !is_explained);
                 let hints = Vec::from_iter(problems.map(hint).chain(corruption_hint));
                 Some((hints, Some((id, found))))
@@ -521,7 +524,7 @@ impl StatusReader {
 
     /// Returns a hint if the node states in `rows` are the result of an interrupted `restore`,
     /// `up`, `member replace` or `rollback`.
-    async fn unfinished(&self, rows: &[Row]) -> Option<String> {
+    async fn unfinished_command_hint(&self, rows: &[Row]) -> Option<String> {
         // The records of an interrupted command are on the hosts and can only be read over ssh.
         // `fallback` is `None` if ssh is disabled.
         self.fallback.as_ref()?;
@@ -529,26 +532,26 @@ impl StatusReader {
         for (host, row) in self.hosts.iter().zip(rows) {
             let is_down = row.state == State::Down;
             let has_other_role =
-                row.state == State::NonMember || row.state == State::Learner && host.votes();
+                row.state == State::NonMember || row.state == State::Learner && host.is_voter();
             let may_roll_back = has_drift && row.via.is_some();
             if !(is_down || has_other_role || may_roll_back) {
                 continue;
             }
             let Ok(member) = self.logins.member(host.id).await else { continue };
-            if is_down && let Ok(Some(hint)) = unfinished::restore(&member).await {
+            if is_down && let Ok(Some(hint)) = unfinished::restore_hint(&member).await {
                 return Some(hint);
             }
-            if is_down && let Ok(Some(hint)) = unfinished::up(&member).await {
+            if is_down && let Ok(Some(hint)) = unfinished::up_hint(&member).await {
                 return Some(hint);
             }
             // A node that is down may be the new member of an interrupted `member replace` that had
             // not started it yet.
             if (is_down || has_other_role)
-                && let Ok(Some(hint)) = unfinished::replacement(&member).await
+                && let Ok(Some(hint)) = unfinished::replacement_hint(&member).await
             {
                 return Some(hint);
             }
-            if may_roll_back && let Ok(Some(hint)) = unfinished::rollback(&member).await {
+            if may_roll_back && let Ok(Some(hint)) = unfinished::rollback_hint(&member).await {
                 return Some(hint);
             }
         }
@@ -574,7 +577,7 @@ struct Logins {
 
 /// Returns a function that reads a node's status over ssh. If a session stops responding, the next
 /// call logs in again.
-fn through_ssh(logins: Arc<Logins>) -> Fallback {
+fn ssh_fallback(logins: Arc<Logins>) -> Fallback {
     Arc::new(move |target: Target| {
         let logins = logins.clone();
         Box::pin(async move {
@@ -638,7 +641,7 @@ mod tests {
     fn wait_keeps_polling_until_the_deadline() {
         let pause = |every, left| {
             let [every, left] = [every, left].map(Duration::from_millis);
-            pause(every, left, Duration::from_millis(100)).map(|pause| pause.as_millis())
+            next_poll_delay(every, left, Duration::from_millis(100)).map(|pause| pause.as_millis())
         };
         assert_eq!(pause(1_000, 60_000), Some(1_000));
         assert_eq!(pause(1_000, 1_900), Some(1_000), "--timeout 2s");

@@ -92,15 +92,15 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     } else if args.finish {
         finish::run(context, &inventory, &args.options.lock).await?.differs()
     } else if args.plan.is_some() || args.out.is_some() {
-        with_saved_plan(&args, context, &inventory).await?
+        run_with_saved_plan(&args, context, &inventory).await?
     } else {
-        with_selected_hosts(&args, context, &inventory).await?
+        run_on_selected_hosts(&args, context, &inventory).await?
     };
     Ok(if args.detailed_exitcode && differs { HAS_CHANGES.into() } else { ExitCode::SUCCESS })
 }
 
 /// Runs plain `up` or `up --no-restart`. Returns whether the hosts differed from the inventory.
-async fn with_selected_hosts(
+async fn run_on_selected_hosts(
     args: &Args,
     context: &Context,
     inventory: &Inventory,
@@ -109,11 +109,15 @@ async fn with_selected_hosts(
     let selected = cluster::select_all(context, inventory)?;
     let operation =
         if args.no_restart { Operation::Reload } else { Operation::Up { saved_pins: None } };
-    converge(args, context, inventory, selected, operation, &cluster::random(16)?).await
+    converge(args, context, inventory, selected, operation, &cluster::random_hex(16)?).await
 }
 
 /// Runs `up --out` or `up --plan`. Returns whether the nodes differed from the inventory.
-async fn with_saved_plan(args: &Args, context: &Context, inventory: &Inventory) -> Result<bool> {
+async fn run_with_saved_plan(
+    args: &Args,
+    context: &Context,
+    inventory: &Inventory,
+) -> Result<bool> {
     cluster::show_insecure(context, inventory);
     cluster::ensure_no_selection(context, "a saved plan cannot be limited to selected nodes")?;
     if !inventory.services.is_empty() {
@@ -125,7 +129,7 @@ async fn with_saved_plan(args: &Args, context: &Context, inventory: &Inventory) 
     let saved = args.plan.as_deref().map(saved::read).transpose()?;
     let fresh_uuid = match &saved {
         Some(saved) => saved.cluster_uuid.clone(),
-        None => cluster::random(16)?,
+        None => cluster::random_hex(16)?,
     };
     let operation = Operation::Up { saved_pins: saved.as_ref().map(|saved| &saved.pins) };
     let nodes = inventory.hosts.iter().collect();
@@ -150,7 +154,7 @@ async fn converge(
     let command = context.with_selection(verb).to_string();
     let up = Up { request: &request, options: &args.options };
     let applied = apply(context, &request, &fleet, &args.options.lock, &command, &up).await?;
-    let differs = applied.differs();
+    let differs = applied.has_differences();
     let nodes = request.selected_nodes();
     if nodes.is_empty() {
         applied.report(context, Verb::Up, Value::Null);
@@ -164,7 +168,7 @@ async fn converge(
         say_next_steps(context, &applied.plan, verb, nodes.len() < inventory.hosts.len());
     }
     let formats_nodes = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
-    if formats_nodes && applied.audit_id.is_some() && !context.json() {
+    if formats_nodes && applied.audit_id.is_some() && !context.is_json() {
         show_connection_hints(context, inventory, &nodes).await;
     }
     user::suggest_first_user(context, inventory, &fleet).await;
@@ -226,17 +230,17 @@ impl Change for Up<'_> {
             // the likely reason why planning failed, so return that host's error.
             let skipped = cluster::errors_of_selected(selected, errors.to_vec());
             match Error::merge(skipped) {
-                Err(of_skipped_host) if *is_dry_run => of_skipped_host,
+                Err(host_error) if *is_dry_run => host_error,
                 _ => error,
             }
         })
     }
 
-    fn healthy_within(&self) -> Duration {
+    fn health_timeout(&self) -> Duration {
         self.options.settle
     }
 
-    fn record_nodes(&self, context: &Context) {
+    fn record_node_changes(&self, context: &Context) {
         let inventory = self.request.desired.inventory;
         if inventory.backup.is_some() {
             created::record(context, inventory);

@@ -45,7 +45,7 @@ pub enum Action {
         #[arg(value_parser = word)]
         name: String,
         /// The user's permissions, as Redis ACL rules, such as '~billing:* +@all -@dangerous'.
-        #[arg(long, default_value = ALL_PERMISSIONS, value_parser = rules, allow_hyphen_values = true)]
+        #[arg(long, default_value = ALL_PERMISSIONS, value_parser = normalize_rules, allow_hyphen_values = true)]
         rules: String,
     },
     /// Replace all of a user's ACL rules. The password is not changed.
@@ -54,7 +54,7 @@ pub enum Action {
         #[arg(value_parser = word)]
         name: String,
         /// Redis ACL rules as a single argument, such as '~* +@read +@connection -@dangerous'.
-        #[arg(value_parser = rules, allow_hyphen_values = true)]
+        #[arg(value_parser = normalize_rules, allow_hyphen_values = true)]
         rules: String,
     },
     /// Change a user's password without downtime.
@@ -110,11 +110,11 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         let users = unless_interrupted(nodes.read(), context).await??;
         context.ui.warn(OPEN_CLUSTER_WARNING);
         let members = Vec::from_iter(inventory.hosts.iter().map(|host| host.name.clone()));
-        let found = CurrentState { nodes: &nodes, users: &users, members, is_open: true };
-        let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
+        let state = CurrentState { nodes: &nodes, users: &users, members, is_open: true };
+        let Some(prepared) = prepare(action, &state, context).await? else { return Ok(()) };
         return prepared.send(&nodes, &users, None, context).await;
     }
-    let all = HostNode::all(&inventory, &hosts, cluster::parallel(context, &inventory));
+    let all = HostNode::all(&inventory, &hosts, cluster::max_parallel(context, &inventory));
     let nodes = Nodes { all, retry_timeout: CHANGE_TIMEOUT };
     let users = unless_interrupted(nodes.read(), context).await??;
     let (members, is_open) = (nodes.members(&users), nodes.is_open(&users));
@@ -125,15 +125,15 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
                  `paxosctl up`",
         );
     }
-    let found = CurrentState { nodes: &nodes, users: &users, members, is_open };
-    let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
+    let state = CurrentState { nodes: &nodes, users: &users, members, is_open };
+    let Some(prepared) = prepare(action, &state, context).await? else { return Ok(()) };
     let mut audit_entry = audit::Entry::begin(&inventory, &prepared.change.command())?;
     let outcome = prepared.send(&nodes, &users, Some(&audit_entry.id), context).await;
     audit_entry.end(&outcome, context.started_at.elapsed());
     if !nodes.audit(&users, &audit_entry).await {
         context.ui.warn("no host could write this command to its audit log");
     }
-    if outcome.is_ok() && matches!(prepared.change.edit, Edit::Add { .. }) && !context.json() {
+    if outcome.is_ok() && matches!(prepared.change.edit, Edit::Add { .. }) && !context.is_json() {
         context.ui.hint(auth::gateway_hint(&inventory));
     }
     outcome
@@ -142,7 +142,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
 /// Suggests adding a user if no client can use the cluster because it has no users yet.
 pub async fn suggest_first_user(context: &Context, inventory: &Inventory, fleet: &Fleet) {
     if inventory.requires_auth()
-        && !context.json()
+        && !context.is_json()
         && let Some((_, leader)) = cluster_state::read(fleet).await.leader()
         && leader.needs_first_user()
     {
@@ -151,7 +151,7 @@ pub async fn suggest_first_user(context: &Context, inventory: &Inventory, fleet:
 }
 
 /// Normalizes ACL rules to the form in which a node lists them. The nodes validate their meaning.
-fn rules(text: &str) -> Result<String, &'static str> {
+fn normalize_rules(text: &str) -> Result<String, &'static str> {
     // Backquotes are stripped from host responses, so a rule that contains one would never match
     // the user list that is read back to confirm the change.
     if text.contains('`') {
@@ -174,10 +174,10 @@ async fn unless_interrupted<T>(reading: impl Future<Output = T>, context: &Conte
 
 /// Counts client connections per password, and warns about each node that cannot count them.
 async fn count_connections(
-    found: &CurrentState<'_, impl Node>,
+    state: &CurrentState<'_, impl Node>,
     context: &Context,
 ) -> Result<Connections> {
-    let counting = found.nodes.count_connections(found.users, &found.members);
+    let counting = state.nodes.count_connections(state.users, &state.members);
     let connections = unless_interrupted(counting, context).await?;
     let warnings = connections
         .uncounted
@@ -191,11 +191,11 @@ async fn count_connections(
 /// `user list` or a dry run, prints the result and returns `None`.
 async fn prepare(
     action: Action,
-    found: &CurrentState<'_, impl Node>,
+    state: &CurrentState<'_, impl Node>,
     context: &Context,
 ) -> Result<Option<PreparedChange>> {
-    let list = &found.users.list;
-    let password = cluster::random(32)?;
+    let list = &state.users.list;
+    let password = cluster::random_hex(32)?;
     let digest = digest::of_bytes(password.as_bytes());
     let (name, edit) = match action {
         Action::Add { name, rules } => (name, Edit::Add { digest, rules }),
@@ -204,13 +204,13 @@ async fn prepare(
         Action::Rotate { name, finish: true } => (name, Edit::DropOldPassword),
         Action::Remove { name } => (name, Edit::Remove),
         Action::List => {
-            print_users(&list.users, &count_connections(found, context).await?, context);
+            print_users(&list.users, &count_connections(state, context).await?, context);
             return Ok(None);
         }
     };
     let password = matches!(edit, Edit::Add { .. } | Edit::AddPassword { .. }).then_some(password);
     let change = Change::plan(&name, edit, list)?;
-    if found.is_open && list.users.is_empty() {
+    if state.is_open && list.users.is_empty() {
         context.ui.warn(context.ui.complete_hint(&format!(
             "once the first user exists, a client that authenticates as `default` with any \
              password is rejected. `paxosctl user remove {name}` undoes this"
@@ -222,7 +222,7 @@ async fn prepare(
         context.global.allow.contains(&RiskKind::Lockout) && !context.global.dry_run;
     let mut risks = BTreeSet::new();
     if change.removes_password() && !is_lockout_allowed {
-        risks.extend(count_connections(found, context).await?.risk_of(&change));
+        risks.extend(count_connections(state, context).await?.risk_of(&change));
     }
     if !context.global.dry_run {
         confirm_risks(context, &risks)?;
@@ -292,7 +292,7 @@ impl PreparedChange {
         let (result, password_heading) = match &outcome {
             Ok(()) => ("ok".to_owned(), "the password, which is shown only once:"),
             Err(Error { kind: Kind::Unknown, .. }) => (
-                error::word(Kind::Unknown),
+                error::kind_name(Kind::Unknown),
                 "keep this password, because the change may have been applied:",
             ),
             Err(_) => return outcome,

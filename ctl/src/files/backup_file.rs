@@ -22,14 +22,14 @@ pub const RDB_HINT: &str = "load it into a server of the same version: `redis-se
                             127.0.0.1 --port 6390 --save '' --dir DIR --dbfilename \
                             NAME`. Then run `paxosctl import redis://127.0.0.1:6390`";
 const EXTENSION: &str = ".paxos";
-/// The length of a [`stamp`], in characters.
+/// The length of a [`timestamp`], in characters.
 const STAMP_LEN: usize = "20261221T140211.042Z".len();
 /// Memory limit for verifying a backup. Verification does not keep the keys in memory, so only a
 /// maliciously crafted file needs more.
 const CHECK_BYTES_MAX: u64 = 1536 << 20;
 
 /// Returns the current time as a timestamp for file names, which then sort chronologically.
-pub fn stamp() -> String {
+pub fn timestamp() -> String {
     let now = SystemTime::now();
     let millis = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
     format!("{}.{millis:03}Z", rfc3339(now).replace(['-', ':', 'Z'], ""))
@@ -38,7 +38,7 @@ pub fn stamp() -> String {
 /// Returns a file name for a new backup: the cluster's [`series`] prefix followed by the current
 /// time.
 pub fn name(series: &str) -> String {
-    format!("{series}-{}{EXTENSION}", stamp())
+    format!("{series}-{}{EXTENSION}", timestamp())
 }
 
 /// Returns the path of the empty marker file next to a backup written by `recover`. The marker
@@ -78,7 +78,7 @@ pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
     // because some network file systems cannot lock a directory.
     let directory = std::fs::File::open(local_file::parent_dir(new));
     let _ = directory.as_ref().map(std::fs::File::lock);
-    let old = surplus(new, series, keep)?;
+    let old = excess_backups(new, series, keep)?;
     for path in &old {
         std::fs::remove_file(path).map_err(file_error("delete", path))?;
     }
@@ -88,7 +88,7 @@ pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
 /// Returns the oldest backups that must be deleted so that only `keep` remain in the directory that
 /// holds `new`. Never returns the new backup itself, even if its name sorts first, which can happen
 /// if the local clock was set back.
-fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
+fn excess_backups(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
     let mut old = list(local_file::parent_dir(new), series)?;
     let surplus_count = old.len().saturating_sub(keep);
     old.retain(|path| path.file_name() != new.file_name());
@@ -112,8 +112,8 @@ pub async fn finish(
     // `BackupFacts` fields can differ for the same file.
     let fingerprint = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
     if found.as_ref().is_some_and(|found| fingerprint(&found.facts) != fingerprint(expected)) {
-        let doing = format!("the backup {} is corrupt", path.display());
-        return Err(Error::new(Kind::Internal, doing)
+        let description = format!("the backup {} is corrupt", path.display());
+        return Err(Error::new(Kind::Internal, description)
             .because("its state hash differs from that of the snapshot on the host")
             .hint("check this machine's disk, then run the command again"));
     }
@@ -168,16 +168,16 @@ async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Opti
     // SAFETY: `set_limits` only makes system calls.
     unsafe { command.pre_exec(set_limits) };
     command.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
-    let doing = format!("read the backup {}", path.display());
-    let output = command.output().await.map_err(internal(&doing))?;
+    let description = format!("read the backup {}", path.display());
+    let output = command.output().await.map_err(internal(&description))?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        return Err(Error::usage(format!("cannot {doing}"))
+        return Err(Error::usage(format!("cannot {description}"))
             .because("the file is corrupt, incomplete, or not a backup")
             .because(stderr.trim().trim_start_matches("error: "))
             .hint("use another backup"));
     }
-    serde_json::from_slice(&output.stdout).map(Some).map_err(internal(&doing))
+    serde_json::from_slice(&output.stdout).map(Some).map_err(internal(&description))
 }
 
 pub fn describe(facts: &BackupFacts) -> String {
@@ -258,7 +258,7 @@ mod tests {
             std::fs::write(path, "").unwrap();
         }
         let [first, second, third] = &paths;
-        let surplus = |new, keep| surplus(new, "demo", keep).unwrap();
+        let surplus = |new, keep| excess_backups(new, "demo", keep).unwrap();
         assert_eq!(surplus(first, 2), std::slice::from_ref(second));
         assert_eq!(surplus(first, 1), [second.clone(), third.clone()]);
         assert_eq!(surplus(third, 2), std::slice::from_ref(first));

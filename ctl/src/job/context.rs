@@ -18,7 +18,7 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn json(&self) -> bool {
+    pub fn is_json(&self) -> bool {
         matches!(self.global.output, Format::Json | Format::WideJson)
     }
 
@@ -32,11 +32,11 @@ impl Context {
 
     /// With `-o json`, prints a command's result and returns true. Otherwise returns false.
     pub fn print_json(&self, mut json: Value) -> bool {
-        if self.json() {
+        if self.is_json() {
             json["schema_version"] = 1.into();
             self.ui.json(&json);
         }
-        self.json()
+        self.is_json()
     }
 
     /// Prints a list as a table, or with `-o json` as the field `name` of an object.
@@ -103,7 +103,7 @@ pub fn merge(mut json: Value, more: Value) -> Value {
 /// Displays the steps of a long-running command, one line per host. After Ctrl-C, stops the command
 /// before its next step.
 pub fn progress(context: &Context) -> Progress {
-    let (json, ui) = (context.json(), context.ui.clone());
+    let (json, ui) = (context.is_json(), context.ui.clone());
     let progress = Progress::new(move |event| match event {
         event if json => ui.json(&event),
         Event::Phase { title } => {
@@ -117,12 +117,12 @@ pub fn progress(context: &Context) -> Progress {
             ui.bar(&host, doing, done_bytes, total_bytes, Unit::Bytes);
         }
     });
-    until_interrupted(context, progress)
+    stop_on_interrupt(context, progress)
 }
 
 /// Makes Ctrl-C and `--timeout` request a stop through `progress`, so that the running plan ends
 /// before its next step.
-pub fn until_interrupted(context: &Context, progress: Progress) -> Progress {
+pub fn stop_on_interrupt(context: &Context, progress: Progress) -> Progress {
     let (interrupt, stopper) = (context.interrupt.clone(), progress.clone());
     tokio::spawn(async move {
         interrupt.requested().await;

@@ -11,15 +11,15 @@ use redis_client::Target;
 /// A running gateway. Dropping it stops the gateway.
 pub struct LocalGateway {
     running: Running,
-    hold: Duration,
+    hold_timeout: Duration,
 }
 
 impl LocalGateway {
     pub fn start(options: Options) -> Result<LocalGateway> {
-        let hold = options.hold;
+        let hold_timeout = options.hold;
         let running = gateway::start(options)
             .map_err(|error| Error::usage("cannot start the gateway").because(error))?;
-        Ok(LocalGateway { running, hold })
+        Ok(LocalGateway { running, hold_timeout })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -31,27 +31,28 @@ impl LocalGateway {
     /// available node.
     pub fn target(&self) -> Target {
         let open = Target::open(vec![self.address().to_string()]);
-        Target { timeout: 2 * self.hold, redirects: Some(Vec::new()), ..open }
+        Target { timeout: 2 * self.hold_timeout, redirects: Some(Vec::new()), ..open }
     }
 
     /// Returns how many times a client was rerouted after losing its upstream connection.
     pub fn reroute_count(&self) -> usize {
-        self.count("paxos_gateway_moves_total")
+        self.read_counter("paxos_gateway_moves_total")
     }
 
     /// Returns the number of writes whose outcome the gateway had to determine after a reroute, as
     /// `[executed, void]`. A void write was not executed.
     pub fn settled_counts(&self) -> [usize; 2] {
-        ["executed", "void"]
-            .map(|it| self.count(&format!("paxos_gateway_settled_total{{outcome=\"{it}\"}}")))
+        ["executed", "void"].map(|it| {
+            self.read_counter(&format!("paxos_gateway_settled_total{{outcome=\"{it}\"}}"))
+        })
     }
 
     /// Returns the number of commands sent over shared upstream connections.
     pub fn shared_count(&self) -> usize {
-        self.count("paxos_gateway_shared_commands_total")
+        self.read_counter("paxos_gateway_shared_commands_total")
     }
 
-    fn count(&self, series: &str) -> usize {
+    fn read_counter(&self, series: &str) -> usize {
         let value = metric_value(&self.running.metrics(), series);
         value.expect("every series exists from startup") as usize
     }

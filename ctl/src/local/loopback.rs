@@ -31,8 +31,8 @@ const NAME_PREFIX: &str = "paxos-ssh-";
 const STATE_DIR: &str = ".run/ssh";
 /// A symlink to [`Loopback::dir`]. Relative to the checkout.
 const LINK: &str = ".run/ssh/machine";
-/// The file in [`Loopback::dir`] that records which checkout owns the cluster: its [`identity`] on
-/// the first line and its path on the second.
+/// The file in [`Loopback::dir`] that records which checkout owns the cluster: its [`dir_identity`]
+/// on the first line and its path on the second.
 const OWNER_FILE: &str = "checkout";
 /// The conventional uid of the `nobody` account.
 const NOBODY: u32 = 65_534;
@@ -57,30 +57,34 @@ impl Loopback {
 
     fn find_in(parent: &Path, checkout: PathBuf) -> Result<Loopback> {
         let mut copied_from = None;
-        if let Ok(linked) = fs::read_link(checkout.join(LINK)) {
-            let uid = uid_in_name(parent, &linked).ok_or_else(|| {
+        if let Ok(link_target) = fs::read_link(checkout.join(LINK)) {
+            let uid = uid_in_name(parent, &link_target).ok_or_else(|| {
                 Error::usage(format!("{LINK} does not point to a `make ssh_up` cluster"))
                     .hint("remove this symlink")
             })?;
-            let is_ours = match owner(&linked, &checkout) {
+            let is_ours = match owning_checkout(&link_target, &checkout) {
                 // If the recorded owner no longer exists, assume that this is the same checkout
                 // after a move, and let it keep its cluster.
                 Some(owner) => is_same_dir(&owner, &checkout) || has_vanished(&owner),
                 // Release 0.3 did not record which checkout owns the cluster, so go by the
                 // directory's name.
-                None => linked == derived_dir(parent, &checkout, uid, 0) || !linked.exists(),
+                None => {
+                    link_target == derived_dir(parent, &checkout, uid, 0) || !link_target.exists()
+                }
             };
             if is_ours {
-                return Loopback { checkout, dir: linked, copied_from }.check_account(uid);
+                return Loopback { checkout, dir: link_target, copied_from }.check_account(uid);
             }
-            copied_from = Some(linked);
+            copied_from = Some(link_target);
         }
         // The cluster directory's name is derived from the checkout's path, so the cluster can
         // still be found after `git clean` removes the symlink.
         let uid = geteuid().as_raw();
         let mut candidates = (0..).map(|index| derived_dir(parent, &checkout, uid, index));
         let dir = candidates
-            .find(|dir| owner(dir, &checkout).is_none_or(|owner| is_same_dir(&owner, &checkout)))
+            .find(|dir| {
+                owning_checkout(dir, &checkout).is_none_or(|owner| is_same_dir(&owner, &checkout))
+            })
             .expect("only finitely many directories exist");
         Loopback { checkout, dir, copied_from }.check_account(uid)
     }
@@ -136,7 +140,7 @@ impl Loopback {
         if self.dir.symlink_metadata().is_ok_and(|dir| dir.uid() != user.as_raw()) {
             return Err(file_error("use", &self.dir)("another account just created it"));
         }
-        let identity = identity(&self.checkout).unwrap_or_default();
+        let identity = dir_identity(&self.checkout).unwrap_or_default();
         let record = [identity.as_bytes(), self.checkout.as_os_str().as_bytes()].join(&b'\n');
         write_atomically(&self.dir.join(OWNER_FILE), record)?;
         let hosts = self.hosts_dir();
@@ -193,10 +197,10 @@ pub enum State {
 }
 
 pub fn state() -> State {
-    let Ok(linked) = fs::read_link(LINK) else { return State::Absent };
+    let Ok(link_target) = fs::read_link(LINK) else { return State::Absent };
     if Loopback::find().is_ok_and(|loopback| loopback.copied_from.is_some()) {
         State::Copied
-    } else if sshd::is_running(&linked) {
+    } else if sshd::is_running(&link_target) {
         State::Running
     } else {
         State::Stopped
@@ -220,29 +224,29 @@ fn uid_in_name(parent: &Path, dir: &Path) -> Option<u32> {
 
 /// Returns the checkout that owns the cluster in `dir`, or `None` if none is recorded.
 ///
-/// If that checkout has moved, it is recognized by its [`identity`], provided that it is `current`
-/// or was renamed within the same parent directory. This prevents a new clone at the old path from
-/// taking over the cluster.
-fn owner(dir: &Path, current: &Path) -> Option<PathBuf> {
+/// If that checkout has moved, it is recognized by its [`dir_identity`], provided that it is
+/// `current` or was renamed within the same parent directory. This prevents a new clone at the old
+/// path from taking over the cluster.
+fn owning_checkout(dir: &Path, current: &Path) -> Option<PathBuf> {
     let record = fs::read(dir.join(OWNER_FILE)).ok()?;
     let (id, path) = record.split_at(record.iter().position(|byte| *byte == b'\n')?);
     let path = Path::new(OsStr::from_bytes(&path[1..]));
     let siblings = path.parent().and_then(|parent| parent.read_dir().ok()).into_iter().flatten();
     let mut candidates = once(current.to_owned()).chain(siblings.flatten().map(|it| it.path()));
     let moved = candidates.find(|checkout| {
-        identity(checkout).is_some_and(|found| found.as_bytes() == id)
-            && fs::read_link(checkout.join(LINK)).is_ok_and(|linked| linked == dir)
+        dir_identity(checkout).is_some_and(|found| found.as_bytes() == id)
+            && fs::read_link(checkout.join(LINK)).is_ok_and(|link_target| link_target == dir)
     });
     Some(moved.unwrap_or_else(|| path.to_owned()))
 }
 
 /// Returns a directory's device and inode numbers, which `mv` preserves but a copy does not.
-fn identity(dir: &Path) -> Option<String> {
+fn dir_identity(dir: &Path) -> Option<String> {
     dir.metadata().ok().map(|dir| format!("{}:{}", dir.dev(), dir.ino()))
 }
 
 fn is_same_dir(one: &Path, other: &Path) -> bool {
-    identity(one).is_some() && identity(one) == identity(other)
+    dir_identity(one).is_some() && dir_identity(one) == dir_identity(other)
 }
 
 /// True only if `checkout` definitely does not exist. Returns false if this account cannot access
@@ -258,11 +262,11 @@ fn create_dir(dir: &Path, mode: u32) -> io::Result<()> {
 /// Removes `dir` recursively. Unlike [`fs::remove_dir_all`], this leaves any volume mounted inside
 /// it untouched.
 fn remove_dir(dir: &Path) -> Result<()> {
-    output(Command::new("rm").args(["-rf", "--one-file-system", "--"]).arg(dir)).map(drop)
+    run_for_stdout(Command::new("rm").args(["-rf", "--one-file-system", "--"]).arg(dir)).map(drop)
 }
 
 /// Runs a command and returns its trimmed stdout. Fails if the command fails.
-fn output(command: &mut Command) -> Result<String> {
+fn run_for_stdout(command: &mut Command) -> Result<String> {
     let program = Path::new(command.get_program()).to_owned();
     let output = command.stdin(Stdio::null()).output().map_err(file_error("run", &program))?;
     if !output.status.success() {

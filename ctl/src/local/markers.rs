@@ -7,19 +7,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Creates and locks a marker. The lock is held until every process has closed the returned file.
-pub fn hold(path: &Path) -> io::Result<File> {
+pub fn create_locked(path: &Path) -> io::Result<File> {
     // Delete the old file instead of reusing it, because it may belong to another user or still be
     // locked by a process.
     let _ = fs::remove_file(path);
-    let mark = File::create_new(path)?;
-    mark.lock()?;
-    Ok(mark)
+    let marker = File::create_new(path)?;
+    marker.lock()?;
+    Ok(marker)
 }
 
 /// Opens a marker. Returns `None` unless a process holds its lock.
-pub fn open_held(path: &Path) -> Option<File> {
-    let mark = File::open(path).ok()?;
-    matches!(mark.try_lock_shared(), Err(TryLockError::WouldBlock)).then_some(mark)
+pub fn open_if_locked(path: &Path) -> Option<File> {
+    let marker = File::open(path).ok()?;
+    matches!(marker.try_lock_shared(), Err(TryLockError::WouldBlock)).then_some(marker)
 }
 
 /// Returns the directories that contain a locked marker called `name`. For speed, searches only the
@@ -36,7 +36,7 @@ pub fn directories(name: &str, word: &str) -> BTreeSet<PathBuf> {
         for open_file in entries(process.path().join("fd")) {
             if let Ok(path) = fs::read_link(open_file.path())
                 && path.ends_with(name)
-                && open_held(&path).is_some()
+                && open_if_locked(&path).is_some()
                 && let Some(directory) = path.parent()
             {
                 directories.insert(directory.to_owned());
@@ -55,9 +55,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let is_found =
             || directories("test-mark", "").contains(&fs::canonicalize(&directory).unwrap());
-        let mark = hold(&directory.path().join("test-mark")).unwrap();
+        let marker = create_locked(&directory.path().join("test-mark")).unwrap();
         assert!(is_found());
-        mark.unlock().unwrap();
+        marker.unlock().unwrap();
         assert!(!is_found());
     }
 }

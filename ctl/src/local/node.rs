@@ -15,7 +15,7 @@ use monitoring::http;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::child_process::{self, ChildProcess};
-use super::{Spec, cannot, run_node_binary};
+use super::{Spec, io_error, run_node_binary};
 
 const HTTP_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -84,14 +84,14 @@ impl LocalNode {
         assert!(self.child.is_none(), "{} is already running", self.name);
         let path = self.log_path();
         let log = File::options().create(true).append(true).open(&path);
-        let log = log.map_err(cannot("open", &path))?;
+        let log = log.map_err(io_error("open", &path))?;
         let mut command = Command::new(&self.binary);
         command.arg("--config").arg(self.config_path());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         if let Some(rule) = &self.broken_rule {
             command.env("PAXOS_BROKEN", rule);
         }
-        self.child = Some(child_process::spawn(command).map_err(cannot("start", &self.binary))?);
+        self.child = Some(child_process::spawn(command).map_err(io_error("start", &self.binary))?);
         self.exit_status = None;
         self.stop_requested = false;
         Ok(())
@@ -159,8 +159,8 @@ impl LocalNode {
         }
         let log = self.log_path();
         let (name, path, log_tail) = (&self.name, log.display(), last_lines(&log, 12));
-        let doing = format!("{name} exited ({status}); last lines of {path}:\n{log_tail}");
-        Err(Error::new(Kind::Internal, doing))
+        let summary = format!("{name} exited ({status}); last lines of {path}:\n{log_tail}");
+        Err(Error::new(Kind::Internal, summary))
     }
 
     pub async fn status(&self) -> Option<NodeStatus> {

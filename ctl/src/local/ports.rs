@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 /// Returns an error message for each address that is currently in use.
-pub fn taken(addresses: &[SocketAddr]) -> Vec<String> {
+pub fn describe_conflicts(addresses: &[SocketAddr]) -> Vec<String> {
     let why_taken = |address: &SocketAddr| {
         // `bind` sets SO_REUSEADDR, so it succeeds if only closed connections (TIME_WAIT) use the
         // port.
         let error = TcpListener::bind(address).err()?;
-        Some(match holder(*address) {
+        Some(match listening_process(*address) {
             Some((process_name, pid)) => format!("{address} is used by {process_name} (pid {pid})"),
             None => format!("{address}: {error}"),
         })
@@ -19,7 +19,7 @@ pub fn taken(addresses: &[SocketAddr]) -> Vec<String> {
 }
 
 /// Returns the name and pid of the process listening on `address`.
-pub fn holder(address: SocketAddr) -> Option<(String, u32)> {
+pub fn listening_process(address: SocketAddr) -> Option<(String, u32)> {
     let socket = PathBuf::from(format!("socket:[{}]", listening_inode(address)?));
     let entries = fs::read_dir("/proc").ok()?.flatten();
     let mut pids: Vec<u32> =
@@ -69,19 +69,19 @@ mod tests {
     fn used_port_is_reported_with_its_process() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let found = taken(&[address]);
+        let found = describe_conflicts(&[address]);
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with(&format!("{address} is used by ")), "{found:?}");
         assert!(found[0].ends_with(&format!("(pid {})", std::process::id())), "{found:?}");
         drop(listener);
-        assert!(taken(&[address]).is_empty());
+        assert!(describe_conflicts(&[address]).is_empty());
     }
 
     #[test]
     fn wildcard_listener_uses_the_port_on_every_address() {
         let listener = TcpListener::bind("0.0.0.0:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let found = taken(&[SocketAddr::from(([127, 0, 0, 1], port))]);
+        let found = describe_conflicts(&[SocketAddr::from(([127, 0, 0, 1], port))]);
         assert!(found[0].contains(" is used by "), "{found:?}");
     }
 }

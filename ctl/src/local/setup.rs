@@ -33,13 +33,13 @@ impl NodeBinary {
     }
 }
 
-pub fn behaviour(preset: &str) -> Result<config::Behaviour> {
+pub fn load_preset(preset: &str) -> Result<config::Behaviour> {
     config::preset(preset)
         .map_err(|problems| Error::usage("cannot read the settings").because(problems))
 }
 
 /// Parses a `make` variable such as SERVERS. Unlike a clap error, the error names the variable.
-pub fn number(variable: &str, text: &str, range: RangeInclusive<u32>) -> Result<u32> {
+pub fn parse_make_variable(variable: &str, text: &str, range: RangeInclusive<u32>) -> Result<u32> {
     text.parse().ok().filter(|number| range.contains(number)).ok_or_else(|| {
         let (low, high) = range.into_inner();
         Error::usage(format!("{variable} is `{text}`, but must be a number from {low} to {high}"))
@@ -126,7 +126,7 @@ pub fn remove_old_data(dir: &Path, markers: &[&str]) -> Result<bool> {
     if entries.next().is_none() {
         return Ok(false);
     }
-    if !markers.iter().any(|mark| dir.join(mark).exists()) {
+    if !markers.iter().any(|marker| dir.join(marker).exists()) {
         return Err(Error::usage(format!(
             "cannot use the directory {}, because it contains files that `paxosctl` did not create",
             dir.display()
@@ -139,7 +139,7 @@ pub fn remove_old_data(dir: &Path, markers: &[&str]) -> Result<bool> {
 }
 
 pub fn check_ports(addresses: &[SocketAddr]) -> Result<()> {
-    let taken = ports::taken(addresses);
+    let taken = ports::describe_conflicts(addresses);
     if taken.is_empty() {
         return Ok(());
     }
@@ -161,9 +161,9 @@ mod tests {
 
     #[test]
     fn numbers_are_bounded() {
-        assert_eq!(number("SERVERS", "9", 1..=9).unwrap(), 9);
+        assert_eq!(parse_make_variable("SERVERS", "9", 1..=9).unwrap(), 9);
         for wrong in ["0", "10", "x", "-1", ""] {
-            let error = number("SERVERS", wrong, 1..=9).unwrap_err();
+            let error = parse_make_variable("SERVERS", wrong, 1..=9).unwrap_err();
             assert!(error.to_string().contains(&format!("SERVERS is `{wrong}`")), "{error}");
         }
         assert!(check_base_port(65_513, 3).is_ok() && check_base_port(65_514, 3).is_err());

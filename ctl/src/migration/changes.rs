@@ -25,8 +25,8 @@ const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
 /// A client can use this command to turn keyspace events off and back on, so after it runs, any key
 /// may have changed without an event.
 const CONFIG_SET: &str = "config|set";
-const PUSHES: [&str; 3] = ["lpush", "rpush", "zadd"];
-const COMMANDS_ON_GROUPS: [&str; 9] = [
+const PUSH_COMMANDS: [&str; 3] = ["lpush", "rpush", "zadd"];
+const CONSUMER_GROUP_COMMANDS: [&str; 9] = [
     "xreadgroup",
     "xack",
     "xackdel",
@@ -70,7 +70,7 @@ impl Feed {
     /// cannot report changes.
     pub(crate) async fn open(side: &mut Server<'_>) -> Result<Feed> {
         let statistics = side.info("commandstats").await?;
-        let (server, uses_events) = match track(side).await {
+        let (server, uses_events) = match enable_tracking(side).await {
             Ok(server) => (server, false),
             Err(Error::ErrorReply(_, message)) => match subscribe(side).await? {
                 Some(server) => (server, true),
@@ -104,7 +104,8 @@ impl Feed {
             let (request, response) = oneshot::channel();
             let _ = listener.send(request).await;
             let response = response.await.unwrap_or(Err(ConnectionError::Closed));
-            let changes = response.map_err(|lost| side.lost(lost))?;
+            let changes =
+                response.map_err(|connection_error| side.connection_error(connection_error))?;
             all.names.extend(changes.names);
             all.all_keys_changed |= changes.all_keys_changed;
         }
@@ -115,24 +116,26 @@ impl Feed {
             ));
         }
         let statistics = side.info("commandstats").await?;
-        let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[CONFIG_SET]));
+        let [before, now] =
+            [&self.statistics, &statistics].map(|it| count_calls(it, &[CONFIG_SET]));
         let own_count = std::mem::take(&mut self.own_config_set_count);
         all.all_keys_changed |= self.uses_events && now > before.saturating_add(own_count);
         // `CONFIG RESETSTAT` clears the call counters, which could hide a command such as
         // `FLUSHALL`. After a reset, treat all keys as changed.
-        all.all_keys_changed |= calls(&statistics, &["config|resetstat"])
-            != calls(&self.statistics, &["config|resetstat"])
-            || calls(&statistics, &["info"]) < calls(&self.statistics, &["info"]);
-        let were_called = |names| calls(&statistics, names) != calls(&self.statistics, names);
+        all.all_keys_changed |= count_calls(&statistics, &["config|resetstat"])
+            != count_calls(&self.statistics, &["config|resetstat"])
+            || count_calls(&statistics, &["info"]) < count_calls(&self.statistics, &["info"]);
+        let were_called =
+            |names| count_calls(&statistics, names) != count_calls(&self.statistics, names);
         all.all_keys_changed |= were_called(&COMMANDS_ON_ALL_KEYS);
-        all.all_streams_changed = were_called(&COMMANDS_ON_GROUPS);
-        all.has_pushes = were_called(&PUSHES);
+        all.all_streams_changed = were_called(&CONSUMER_GROUP_COMMANDS);
+        all.has_pushes = were_called(&PUSH_COMMANDS);
         self.statistics = statistics;
         Ok(all)
     }
 }
 
-async fn track<'a>(side: &Server<'a>) -> Result<Server<'a>> {
+async fn enable_tracking<'a>(side: &Server<'a>) -> Result<Server<'a>> {
     let mut server = side.open_for_listening().await?;
     server.send_to_all(&[b"HELLO", b"3"]).await?;
     server.send_to_all(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await?;
@@ -164,7 +167,7 @@ async fn subscribe<'a>(side: &mut Server<'a>) -> Result<Option<Server<'a>>> {
 }
 
 /// Counts the calls to these commands, including their subcommands.
-fn calls(statistics: &Info, names: &[&str]) -> u64 {
+fn count_calls(statistics: &Info, names: &[&str]) -> u64 {
     let is_named = |name: &str| {
         names.contains(&name) || name.split_once('|').is_some_and(|(it, _)| names.contains(&it))
     };
@@ -183,7 +186,7 @@ struct Listener {
 impl Listener {
     async fn run(mut self, mut requests: mpsc::Receiver<ChangesSender>) {
         let mut probes = tokio::time::interval(PROBE_INTERVAL);
-        let lost = loop {
+        let connection_error = loop {
             let result = tokio::select! {
                 reply = self.connection.receive() => reply.map(|reply| _ = self.record(reply)),
                 _ = probes.tick() => self.round_trip().await,
@@ -193,12 +196,12 @@ impl Listener {
                     Ok(())
                 }
             };
-            if let Err(lost) = result {
-                break lost;
+            if let Err(connection_error) = result {
+                break connection_error;
             }
         };
         if let Some(request) = requests.recv().await {
-            let _ = request.send(Err(lost));
+            let _ = request.send(Err(connection_error));
         }
     }
 

@@ -12,7 +12,7 @@ use crate::migration::worker::Worker;
 /// skew changes how long keys live.
 const CLOCK_SKEW_MS_MAX: i64 = 2_000;
 /// `INFO` fields that change only when a server restarts or takes part in a failover.
-const IDENTITY: [&str; 4] = ["run_id", "role", "master_host", "master_port"];
+const IDENTITY_FIELDS: [&str; 4] = ["run_id", "role", "master_host", "master_port"];
 
 pub(crate) struct Conditions {
     /// Whether the source may be a replica. This is not allowed if applications run during the
@@ -76,7 +76,7 @@ async fn check_same_servers(server: &mut Server<'_>, at_start: &Info, now: &Info
     let has_changed = |name: &&str| !at_start.values(name).eq(now.values(name));
     // Skip this check for a Paxos cluster: its gateway may switch nodes at any time, and all nodes
     // have the same data.
-    if !server.facts.is_paxos && IDENTITY.iter().any(has_changed) {
+    if !server.facts.is_paxos && IDENTITY_FIELDS.iter().any(has_changed) {
         return Err(server.unsuitable("it restarted or changed its role during the migration"));
     }
     if !server.facts.is_redis_cluster() {
@@ -122,9 +122,9 @@ fn own_slots(nodes: &str) -> Option<Vec<u16>> {
 /// Fails if the clock skew between the two sides is too large. Queries the source both before and
 /// after the target, so that a slow reply is not mistaken for skew.
 async fn check_clocks(Worker { source, target }: &mut Worker<'_>) -> Result<()> {
-    let (_, before_ms) = clocks(source).await?;
-    let (earliest_ms, latest_ms) = clocks(target).await?;
-    let (after_ms, _) = clocks(source).await?;
+    let (_, before_ms) = clock_range_ms(source).await?;
+    let (earliest_ms, latest_ms) = clock_range_ms(target).await?;
+    let (after_ms, _) = clock_range_ms(source).await?;
     let difference_ms = (before_ms - earliest_ms).max(latest_ms - after_ms);
     if difference_ms <= CLOCK_SKEW_MS_MAX {
         return Ok(());
@@ -138,7 +138,7 @@ async fn check_clocks(Worker { source, target }: &mut Worker<'_>) -> Result<()> 
 }
 
 /// Returns the earliest and the latest Unix time among the masters, in milliseconds.
-async fn clocks(server: &mut Server<'_>) -> Result<(i64, i64)> {
+async fn clock_range_ms(server: &mut Server<'_>) -> Result<(i64, i64)> {
     let (mut earliest_ms, mut latest_ms) = (i64::MAX, i64::MIN);
     for master in 0..server.facts.masters.len() {
         let now_ms = server.get(master, &[b"TIME"], replies::unix_ms).await?;

@@ -14,7 +14,7 @@ use crate::migration::error::{Error, Result, Side};
 use crate::migration::ledger::{Key, Ledger, Task};
 use crate::migration::marker::is_marker;
 use crate::migration::pipeline::Pipeline;
-use crate::migration::plan::{Event, Existing, Operator, Plan};
+use crate::migration::plan::{Event, ExistingKeys, Operator, Plan};
 use crate::migration::server::Server;
 use crate::migration::worker::Worker;
 use crate::migration::{reading, replies};
@@ -80,21 +80,21 @@ impl<'a> Copier<'a> {
     }
 
     /// Returns connections to both sides, for individual commands between rounds.
-    pub(crate) fn sides(&mut self) -> &mut Worker<'a> {
+    pub(crate) fn connections(&mut self) -> &mut Worker<'a> {
         &mut self.workers[0]
     }
 
     async fn find_databases(&mut self, side: Side) -> Result<()> {
         let used = match (self.plan.source.database, side) {
             (Some(only), _) => BTreeSet::from([only]),
-            (None, Side::Source) => self.sides().source.used_databases().await?,
-            (None, Side::Target) => self.sides().target.used_databases().await?,
+            (None, Side::Source) => self.connections().source.used_databases().await?,
+            (None, Side::Target) => self.connections().target.used_databases().await?,
         };
         self.databases.extend(used);
         Ok(())
     }
 
-    pub(crate) async fn list(&mut self) -> Result<Listing> {
+    pub(crate) async fn list_keys(&mut self) -> Result<Listing> {
         self.find_databases(Side::Source).await?;
         self.find_databases(Side::Target).await?;
         let pattern = self.plan.pattern.as_deref().unwrap_or("*");
@@ -143,7 +143,7 @@ impl<'a> Copier<'a> {
     /// Opens the target's change feed, which is checked after every later round of copying. Returns
     /// false if the target cannot report changes.
     pub(crate) async fn follow_target(&mut self) -> Result<bool> {
-        self.target_feed = match Feed::open(&mut self.sides().target).await {
+        self.target_feed = match Feed::open(&mut self.connections().target).await {
             Ok(feed) => Some(feed),
             Err(Error::CannotFollow(_)) => None,
             Err(other) => return Err(other),
@@ -162,7 +162,7 @@ impl<'a> Copier<'a> {
         let Some(feed) = &mut self.target_feed else { return Ok(()) };
         let changes = match feed.take(&mut self.workers[0].target).await {
             Err(Error::Lost(..)) => {
-                self.target_feed = Some(Feed::open(&mut self.sides().target).await?);
+                self.target_feed = Some(Feed::open(&mut self.connections().target).await?);
                 Changes { all_keys_changed: true, ..Changes::default() }
             }
             changes => changes?,
@@ -175,18 +175,18 @@ impl<'a> Copier<'a> {
         }
         let copies = done.iter().filter(|(task, _)| *task != Task::Compare);
         let written: HashSet<&[u8]> = copies.map(|(_, key)| &*key.name).collect();
-        let mut foreign = Vec::new();
+        let mut external_changes = Vec::new();
         for key in self.keys_named(&changes.names).await? {
             if written.contains(&*key.name) {
                 // The migration itself wrote a key with this name, but an application may have
                 // changed the same name in another database. The notification does not identify the
                 // database, so schedule a comparison.
                 self.ledger.recheck(key);
-            } else if self.ledger.contains(&key) || self.plan.existing != Existing::Replace {
-                foreign.push(key);
+            } else if self.ledger.contains(&key) || self.plan.existing != ExistingKeys::Replace {
+                external_changes.push(key);
             }
         }
-        self.inspect_target(foreign).await
+        self.inspect_target(external_changes).await
     }
 
     /// Reads these keys on the target, and records any changes that applications made to them.
@@ -201,7 +201,9 @@ impl<'a> Copier<'a> {
                     Ok(copy) if self.ledger.contains(key) => {
                         self.ledger.check_copy(key, &copy, worker.now_ms());
                     }
-                    Ok(copy) if copy.is_gone(worker.now_ms()) => _ = self.kept.remove(key),
+                    Ok(copy) if copy.is_absent_or_expired(worker.now_ms()) => {
+                        _ = self.kept.remove(key)
+                    }
                     Ok(_) => _ = self.kept.insert(key.clone()),
                 }
             }
@@ -211,21 +213,21 @@ impl<'a> Copier<'a> {
 
     /// Returns a key, if any, that an application changed on the source after the migration last
     /// copied or compared it. Does not read the target, which applications may already be using.
-    pub(crate) async fn find_write(
+    pub(crate) async fn find_source_write(
         &mut self,
         changes: &Changes,
         is_partial: bool,
     ) -> Result<Option<Key>> {
         let mut keys = self.keys_named(&changes.names).await?;
         if changes.all_keys_changed {
-            keys.extend(self.ledger.all_seen().map(|(key, _)| key.clone()));
+            keys.extend(self.ledger.observations().map(|(key, _)| key.clone()));
         } else if changes.all_streams_changed {
             keys.extend(self.ledger.streams().cloned());
         }
         let worker = &mut self.workers[0];
         for batch in batches(&mut keys) {
             let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
-            let outcomes = worker.work(Task::Inspect, batch[0].db, &names).await?;
+            let outcomes = worker.run_task(Task::Inspect, batch[0].db, &names).await?;
             for (key, outcome) in batch.iter().zip(outcomes) {
                 if self.ledger.was_written(key, outcome, &worker.source.facts) {
                     return Ok(Some(key.clone()));
@@ -241,8 +243,8 @@ impl<'a> Copier<'a> {
     }
 
     /// Runs one round: all copy and compare tasks that are due. Returns how many there were. If
-    /// `doing` is set, reports progress under that label.
-    pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
+    /// `phase` is set, reports progress under that label.
+    pub(crate) async fn run_round(&mut self, phase: Option<&'static str>) -> Result<usize> {
         // Some keys changed on the source again before their last copy was compared. Read them on
         // the target before this round overwrites them, because an application may have popped from
         // one there. The target's notification for such a pop is indistinguishable from the one for
@@ -261,9 +263,9 @@ impl<'a> Copier<'a> {
         let done = Cell::new(0);
         let advance = |count| {
             done.set(done.get() + count);
-            if let Some(doing) = doing {
+            if let Some(phase) = phase {
                 self.operator.notify(Event::Progress {
-                    doing,
+                    phase,
                     done: done.get(),
                     total: tasks.len(),
                 });
@@ -274,7 +276,7 @@ impl<'a> Copier<'a> {
             while let Some(batch) = next_batch() {
                 let (db, task) = kind(&batch[0]);
                 let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();
-                let outcomes = worker.work(task, db, &names).await?;
+                let outcomes = worker.run_task(task, db, &names).await?;
                 // Workers run in parallel, so charge each batch only for the time since the
                 // previous batch finished. This avoids counting any time twice.
                 let took = last_end.replace(Instant::now()).elapsed();
@@ -299,7 +301,7 @@ impl<'a> Copier<'a> {
             target.select(batch[0].db).await?;
             let mut pipeline = Pipeline::default();
             for key in batch {
-                pipeline.at(&key.name).push(&[b"UNLINK", &key.name]);
+                pipeline.route_by_key(&key.name).push(&[b"UNLINK", &key.name]);
             }
             for reply in target.call(&pipeline).await? {
                 let count = replies::integer(reply)
@@ -315,7 +317,7 @@ impl<'a> Copier<'a> {
     /// become due.
     pub(crate) async fn drain(&mut self) -> Result<()> {
         while self.ledger.task_count() > 0 && self.ledger.changed_at_target().is_none() {
-            self.round(None).await?;
+            self.run_round(None).await?;
         }
         Ok(())
     }

@@ -13,18 +13,18 @@ const TOLERANCE_MS: i64 = 1_000;
 /// The default is the digest of a key that does not exist.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Digest {
-    /// The hash of the value without its timestamped parts (see `timed`). `None` if nothing else
-    /// remains.
+    /// The hash of the value without its timestamped parts (see `timed_parts`). `None` if nothing
+    /// else remains.
     untimed_hash: Option<u64>,
     deadline: Deadline,
     /// The value's timestamped parts: hash or set elements with an expiry time, or a stream's
     /// pending entries. Sorted by hash.
-    timed: Box<[Timed]>,
+    timed_parts: Box<[TimedPart]>,
     pub(crate) is_stream: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Timed {
+struct TimedPart {
     hash: u64,
     unix_ms: i64,
 }
@@ -57,7 +57,7 @@ impl Digest {
                 for element in elements {
                     let hash = hash_element(*kind, element);
                     match element.deadline {
-                        Some(unix_ms) => timed.push(Timed { hash, unix_ms }),
+                        Some(unix_ms) => timed.push(TimedPart { hash, unix_ms }),
                         None => hashes.push(hash),
                     }
                 }
@@ -67,18 +67,18 @@ impl Digest {
             }
             Content::Stream(stream) => {
                 timed.extend(
-                    stream.deliveries().map(|(it, unix_ms)| Timed { hash: hash(it), unix_ms }),
+                    stream.deliveries().map(|(it, unix_ms)| TimedPart { hash: hash(it), unix_ms }),
                 );
                 Some(hash(("stream", stream.without_deliveries())))
             }
         };
         timed.sort_unstable_by_key(|part| part.hash);
         let is_stream = matches!(content, Content::Stream(_));
-        Digest { untimed_hash, deadline: *deadline, timed: timed.into(), is_stream }
+        Digest { untimed_hash, deadline: *deadline, timed_parts: timed.into(), is_stream }
     }
 
     pub(crate) fn has_expiring_fields(&self) -> bool {
-        !self.is_stream && !self.timed.is_empty()
+        !self.is_stream && !self.timed_parts.is_empty()
     }
 
     pub(crate) fn has_deadlines(&self) -> bool {
@@ -88,7 +88,7 @@ impl Digest {
     /// Whether both digests describe the same client-visible data. Keys and fields that have
     /// expired by `now_ms` are ignored, because the two values were read at different times.
     pub(crate) fn matches(&self, other: &Digest, now_ms: i64) -> bool {
-        if self.is_gone(now_ms) && other.is_gone(now_ms) {
+        if self.is_absent_or_expired(now_ms) && other.is_absent_or_expired(now_ms) {
             return true;
         }
         self.untimed_hash == other.untimed_hash
@@ -106,17 +106,18 @@ impl Digest {
         now_ms: i64,
         is_exact: bool,
     ) -> bool {
-        if self.untimed_hash.is_none() && self.timed.is_empty() {
-            return before.is_gone(now_ms);
+        if self.untimed_hash.is_none() && self.timed_parts.is_empty() {
+            return before.is_absent_or_expired(now_ms);
         }
         self.matches(before, now_ms)
             && self.untimed_hash == before.untimed_hash
             && (self.deadline == before.deadline || !is_exact)
-            && self.timed.iter().all(|part| before.contains(part))
+            && self.timed_parts.iter().all(|part| before.contains(part))
     }
 
-    /// Whether both values are equal, ignoring the key's expiry time and all parts in `timed`.
-    pub(crate) fn has_content_of(&self, other: &Digest) -> bool {
+    /// Whether both values are equal, ignoring the key's expiry time and all parts in
+    /// `timed_parts`.
+    pub(crate) fn has_same_content(&self, other: &Digest) -> bool {
         self.untimed_hash == other.untimed_hash
     }
 
@@ -130,22 +131,25 @@ impl Digest {
         // Values that are about to expire compare as equal even if their contents differ. In that
         // case `before` may never have been copied, so an older value on the target does not
         // indicate a write.
-        let are_both_gone = [self, before].iter().all(|it| it.is_gone(now_ms + MARGIN_MS));
-        !self.has_content_of(before) && !may_have_expired && !are_both_gone
+        let are_both_gone =
+            [self, before].iter().all(|it| it.is_absent_or_expired(now_ms + MARGIN_MS));
+        !self.has_same_content(before) && !may_have_expired && !are_both_gone
     }
 
-    pub(crate) fn is_gone(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_absent_or_expired(&self, now_ms: i64) -> bool {
         self.deadline.is_some_and(|ms| is_expired(ms, now_ms))
             || (self.untimed_hash.is_none() && self.live_parts(now_ms).next().is_none())
     }
 
-    fn live_parts(&self, now_ms: i64) -> impl Iterator<Item = &Timed> {
-        self.timed.iter().filter(move |part| self.is_stream || !is_expired(part.unix_ms, now_ms))
+    fn live_parts(&self, now_ms: i64) -> impl Iterator<Item = &TimedPart> {
+        self.timed_parts
+            .iter()
+            .filter(move |part| self.is_stream || !is_expired(part.unix_ms, now_ms))
     }
 
-    fn contains(&self, wanted: &Timed) -> bool {
-        let found = self.timed.binary_search_by_key(&wanted.hash, |part| part.hash);
-        found.is_ok_and(|index| are_close(self.timed[index].unix_ms, wanted.unix_ms))
+    fn contains(&self, wanted: &TimedPart) -> bool {
+        let found = self.timed_parts.binary_search_by_key(&wanted.hash, |part| part.hash);
+        found.is_ok_and(|index| are_close(self.timed_parts[index].unix_ms, wanted.unix_ms))
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct LibraryListing {
 }
 
 impl LibraryListing {
-    pub(crate) async fn at(server: &mut Server<'_>) -> Result<LibraryListing> {
+    pub(crate) async fn fetch(server: &mut Server<'_>) -> Result<LibraryListing> {
         let mut found = LibraryListing::default();
         for master in 0..server.facts.masters.len() {
             let libraries = read(server, master).await?.unwrap_or_else(|message| {
@@ -87,8 +87,8 @@ impl ExtraLibraries {
         if !plan.copies_functions() {
             return Ok(ExtraLibraries::default());
         }
-        let source = LibraryListing::at(&mut sides.source).await?;
-        let target = LibraryListing::at(&mut sides.target).await?;
+        let source = LibraryListing::fetch(&mut sides.source).await?;
+        let target = LibraryListing::fetch(&mut sides.target).await?;
         let names = target.libraries.into_keys().filter(|it| !source.libraries.contains_key(it));
         Ok(ExtraLibraries {
             names: names.collect(),
@@ -127,12 +127,12 @@ pub(crate) struct Functions {
     copied: Libraries,
     /// The libraries that the migration may delete on the target: those that it has seen on the
     /// source, and those that the operator agreed to delete.
-    claimed: BTreeSet<String>,
+    deletable: BTreeSet<String>,
 }
 
 impl Functions {
-    pub(crate) fn claim(&mut self, names: &[String]) {
-        self.claimed.extend(names.iter().cloned());
+    pub(crate) fn mark_deletable(&mut self, names: &[String]) {
+        self.deletable.extend(names.iter().cloned());
     }
 
     pub(crate) fn copied_count(&self) -> usize {
@@ -140,21 +140,22 @@ impl Functions {
     }
 
     /// Copies the source's libraries to the target and verifies them. Deletes the libraries in
-    /// `claimed` that the source does not have.
+    /// `deletable` that the source does not have.
     pub(crate) async fn copy(
         &mut self,
         Worker { source, target }: &mut Worker<'_>,
         unsupported: &mut Unsupported,
     ) -> Result<()> {
-        let found = LibraryListing::at(source).await?;
+        let found = LibraryListing::fetch(source).await?;
         // Delete before loading, because a function may have moved to a different library, and its
         // name would conflict with the old one.
         self.delete_all_but(&found.libraries, target).await?;
-        self.claimed = found.libraries.keys().cloned().collect();
+        self.deletable = found.libraries.keys().cloned().collect();
         self.copied.clear();
         // List the target's libraries first. If the target rejects a library but already has
         // identical code, the library counts as copied rather than skipped.
-        let present = LibraryListing::at(target).await?.into_supported(&mut Unsupported::default());
+        let present =
+            LibraryListing::fetch(target).await?.into_supported(&mut Unsupported::default());
         for (name, code) in found.into_supported(unsupported) {
             match target.send_to_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
                 Ok(()) => _ = self.copied.insert(name, code),
@@ -196,13 +197,13 @@ impl Functions {
         self.delete_all_but(&self.copied, target).await
     }
 
-    /// Deletes the libraries in `claimed` that are not in `wanted`. Returns how many of them
+    /// Deletes the libraries in `deletable` that are not in `wanted`. Returns how many of them
     /// existed on the target.
     async fn delete_all_but(&self, wanted: &Libraries, target: &mut Server<'_>) -> Result<usize> {
         let mut deleted = BTreeSet::new();
         for master in 0..target.facts.masters.len() {
             for name in read(target, master).await?.unwrap_or_default().into_keys() {
-                if self.claimed.contains(&name) && !wanted.contains_key(&name) {
+                if self.deletable.contains(&name) && !wanted.contains_key(&name) {
                     let delete = ["FUNCTION", "DELETE", &name].map(str::as_bytes);
                     target.get(master, &delete, replies::no_error).await?;
                     deleted.insert(name);

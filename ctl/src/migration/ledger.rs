@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::migration::digest::Digest;
 use crate::migration::error::Unsupported;
-use crate::migration::server::Facts;
+use crate::migration::server::ServerInfo;
 
 /// The migration stops retrying a key after this many failures. A change reported by the source
 /// resets the count.
@@ -86,8 +86,8 @@ pub(crate) struct Difference {
 
 #[derive(Default)]
 struct Entry {
-    seen: Option<Observation>,
-    /// Whether the target held the value in `seen` when the key's last task finished.
+    observation: Option<Observation>,
+    /// Whether the target held the value in `observation` when the key's last task finished.
     is_at_target: bool,
     task: Option<Task>,
     failure_count: u8,
@@ -98,12 +98,12 @@ struct Entry {
 
 impl Entry {
     /// Returns the digest that the key should have on the target, or `None` if it is unknown.
-    fn expected(&self) -> Option<Digest> {
-        self.is_at_target.then(|| self.seen.clone().unwrap_or_default().digest)
+    fn expected_digest(&self) -> Option<Digest> {
+        self.is_at_target.then(|| self.observation.clone().unwrap_or_default().digest)
     }
 
     fn is_consistent(&self) -> bool {
-        self.seen.as_ref().is_some_and(|seen| seen.is_consistent)
+        self.observation.as_ref().is_some_and(|observation| observation.is_consistent)
     }
 }
 
@@ -145,7 +145,9 @@ impl Ledger {
     /// Records that the source reported a change to this key.
     pub(crate) fn record_change(&mut self, key: Key, now: Instant) {
         match self.entries.get(&key) {
-            Some(Entry { seen: Some(seen), .. }) if seen.weight_bytes > LARGE_BYTES => {
+            Some(Entry { observation: Some(observation), .. })
+                if observation.weight_bytes > LARGE_BYTES =>
+            {
                 self.assign(key.clone(), Task::Copy);
                 self.postponed.insert(key, now);
             }
@@ -181,7 +183,7 @@ impl Ledger {
 
     /// Checks a value just read from the target, and records whether an application changed it.
     pub(crate) fn check_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
-        let Some(expected) = self.entries.get(key).and_then(Entry::expected) else { return };
+        let Some(expected) = self.entries.get(key).and_then(Entry::expected_digest) else { return };
         if copy.shows_write_since(&expected, now_ms) {
             self.changed_at_target = Some(key.clone());
         } else if !copy.matches(&expected, now_ms) {
@@ -230,7 +232,9 @@ impl Ledger {
         took: Duration,
     ) {
         let weight = |outcome: &Outcome| match outcome {
-            Outcome::Copied(Some(seen)) | Outcome::Done(Some(seen)) => seen.weight_bytes as f64,
+            Outcome::Copied(Some(observation)) | Outcome::Done(Some(observation)) => {
+                observation.weight_bytes as f64
+            }
             _ => 1.0,
         };
         let total: f64 = outcomes.iter().map(weight).sum();
@@ -247,27 +251,27 @@ impl Ledger {
         // application changed it. Conclude this only if the expected value is reliable: either it
         // was read consistently, or the source still has it.
         if let Outcome::Differs(found) = &outcome
-            && let Some(expected) = entry.expected()
-            && (entry.is_consistent() || found.original.has_content_of(&expected))
+            && let Some(expected) = entry.expected_digest()
+            && (entry.is_consistent() || found.original.has_same_content(&expected))
             && found.copy.shows_write_since(&expected, found.now_ms)
         {
             self.changed_at_target = Some(key.clone());
         }
         entry.is_at_target = matches!(outcome, Outcome::Copied(_) | Outcome::Done(_));
         match outcome {
-            Outcome::Copied(seen) => {
-                entry.seen = seen;
+            Outcome::Copied(observation) => {
+                entry.observation = observation;
                 entry.copy_us = took.as_micros().try_into().unwrap_or(u32::MAX);
                 entry.task = Some(Task::Compare);
             }
-            Outcome::Done(Some(seen)) => entry.seen = Some(seen),
+            Outcome::Done(Some(observation)) => entry.observation = Some(observation),
             Outcome::Done(None) => {
                 self.entries.remove(key);
                 self.streams.remove(key);
                 return;
             }
             Outcome::Unsupported(reason) => {
-                entry.seen = None;
+                entry.observation = None;
                 self.unsupported.insert(key.clone(), reason);
             }
             Outcome::Failed(reason) if entry.failure_count + 1 == FAILURES_MAX => {
@@ -285,7 +289,7 @@ impl Ledger {
         if entry.task.is_some() {
             self.queue.push(key.clone());
         }
-        if entry.seen.as_ref().is_some_and(|seen| seen.digest.is_stream) {
+        if entry.observation.as_ref().is_some_and(|observation| observation.digest.is_stream) {
             self.streams.insert(key.clone(), took);
         }
     }
@@ -319,11 +323,12 @@ impl Ledger {
 
     /// Whether the outcome of [`Task::Inspect`] shows a change since the last read. Expiry does not
     /// count as a change.
-    pub(crate) fn was_written(&self, key: &Key, outcome: Outcome, source: &Facts) -> bool {
+    pub(crate) fn was_written(&self, key: &Key, outcome: Outcome, source: &ServerInfo) -> bool {
         match outcome {
             Outcome::Done(now) | Outcome::Copied(now) => {
-                let before = self.entries.get(key).and_then(|entry| entry.seen.clone());
-                let [before, now] = [before, now].map(|seen| seen.unwrap_or_default().digest);
+                let before = self.entries.get(key).and_then(|entry| entry.observation.clone());
+                let [before, now] =
+                    [before, now].map(|observation| observation.unwrap_or_default().digest);
                 let is_exact = source.has_expire_time && !source.is_paxos;
                 !now.differs_only_by_expiry(&before, source.now_ms(), is_exact)
             }
@@ -337,8 +342,8 @@ impl Ledger {
         self.streams.keys()
     }
 
-    pub(crate) fn all_seen(&self) -> impl Iterator<Item = (&Key, &Observation)> {
-        self.entries.iter().filter_map(|(key, entry)| Some((key, entry.seen.as_ref()?)))
+    pub(crate) fn observations(&self) -> impl Iterator<Item = (&Key, &Observation)> {
+        self.entries.iter().filter_map(|(key, entry)| Some((key, entry.observation.as_ref()?)))
     }
 
     pub(crate) fn unsupported_keys(&self) -> impl Iterator<Item = &Key> {
@@ -363,13 +368,18 @@ mod tests {
     }
 
     /// Runs rounds until no task is due, and returns their tasks.
-    fn rounds(ledger: &mut Ledger, now: Instant, seen: &Observation, is_equal: bool) -> Vec<Task> {
+    fn rounds(
+        ledger: &mut Ledger,
+        now: Instant,
+        observation: &Observation,
+        is_equal: bool,
+    ) -> Vec<Task> {
         let mut tasks = Vec::new();
         while let [(task, key)] = &ledger.take_tasks(now)[..] {
             let outcome = match task {
-                Task::Compare if is_equal => Outcome::Done(Some(seen.clone())),
+                Task::Compare if is_equal => Outcome::Done(Some(observation.clone())),
                 Task::Compare => Outcome::Failed("differs".to_owned()),
-                _ => Outcome::Copied(Some(seen.clone())),
+                _ => Outcome::Copied(Some(observation.clone())),
             };
             ledger.record(*task, key, outcome, Duration::from_secs(1));
             tasks.push(*task);
@@ -399,17 +409,17 @@ mod tests {
     fn key_that_keeps_differing_fails_but_a_stream_fails_only_at_cutover() {
         for is_stream in [false, true] {
             let (mut ledger, now) = (Ledger::default(), Instant::now());
-            let seen = &mut Observation::default();
-            seen.digest.is_stream = is_stream;
+            let observation = &mut Observation::default();
+            observation.digest.is_stream = is_stream;
             ledger.assign(key(), Task::Copy);
             assert_eq!(
-                rounds(&mut ledger, now, seen, false),
+                rounds(&mut ledger, now, observation, false),
                 [Task::Copy, Task::Compare].repeat(3)
             );
             assert_eq!(ledger.failure(true).is_none(), is_stream);
             assert!(ledger.failure(false).is_some());
             ledger.begin_final_rounds();
-            assert_eq!(rounds(&mut ledger, now, seen, true), [Task::Compare]);
+            assert_eq!(rounds(&mut ledger, now, observation, true), [Task::Compare]);
             assert!(ledger.failure(false).is_none());
         }
     }

@@ -26,7 +26,7 @@ pub(crate) struct Marker {
     description: String,
     /// The marker value that this run wrote. `None` before it is written, or if the user is not
     /// permitted to write the marker key.
-    written: Option<String>,
+    written_value: Option<String>,
 }
 
 impl Marker {
@@ -34,7 +34,7 @@ impl Marker {
         let key = plan.pattern.as_ref().map_or(NAME.to_owned(), |it| format!("{NAME}:{it}"));
         let description =
             format!("unfinished copy of {} ({:?}), ", plan.source.name, plan.existing);
-        Marker { key, description, written: None }
+        Marker { key, description, written_value: None }
     }
 
     async fn read(&self, server: &mut Server<'_>) -> Result<Option<String>> {
@@ -43,7 +43,7 @@ impl Marker {
     }
 
     /// Whether the target still has the marker key from an interrupted run with the same plan.
-    pub(crate) async fn was_left(&self, target: &mut Server<'_>) -> Result<bool> {
+    pub(crate) async fn exists_from_earlier_run(&self, target: &mut Server<'_>) -> Result<bool> {
         Ok(self.read(target).await?.is_some_and(|value| value.starts_with(&self.description)))
     }
 
@@ -55,19 +55,19 @@ impl Marker {
         match target.query_key(&[b"SET", self.key.as_bytes(), value.as_bytes()]).await? {
             reply if reply.error_code() == Some("NOPERM") => {}
             Reply::Error(message) => return Err(Error::ErrorReply(Side::Target, message)),
-            _ => self.written = Some(value),
+            _ => self.written_value = Some(value),
         }
-        Ok(self.written.is_some())
+        Ok(self.written_value.is_some())
     }
 
     /// Whether this server has this run's marker key.
     pub(crate) async fn exists_on(&self, server: &mut Server<'_>) -> Result<bool> {
-        Ok(self.written.is_some() && self.read(server).await? == self.written)
+        Ok(self.written_value.is_some() && self.read(server).await? == self.written_value)
     }
 
     /// Fails if the target no longer has this run's marker key.
     pub(crate) async fn check(&self, target: &mut Server<'_>) -> Result<()> {
-        if self.written.is_some() && !self.exists_on(target).await? {
+        if self.written_value.is_some() && !self.exists_on(target).await? {
             return Err(Error::MarkerChanged);
         }
         Ok(())
@@ -75,7 +75,7 @@ impl Marker {
 
     pub(crate) async fn remove(&mut self, target: &mut Server<'_>) -> Result<()> {
         self.check(target).await?;
-        if self.written.take().is_some() {
+        if self.written_value.take().is_some() {
             let reply = target.query_key(&[b"DEL", self.key.as_bytes()]).await?;
             replies::no_error(reply).map_err(|message| Error::ErrorReply(Side::Target, message))?;
         }

@@ -9,13 +9,13 @@ use crate::migration::value::{Content, Element, Scanned, Value};
 
 /// Returns the memory used by an allocation of `bytes`. The Redis and paxos-node allocators round
 /// up to one of four size classes per power of two.
-fn allocated(bytes: usize) -> usize {
+fn allocation_size(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
 /// Returns the memory used by a key in a Paxos cluster. This mirrors `node/store/src/keyspace`,
 /// where every type except strings is a single collection of elements.
-pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
+pub(crate) fn estimate_in_cluster(key: &[u8], value: &Value) -> usize {
     const SHORT_RECORD_BYTES_MAX: usize = 4 << 10;
     const SHORT_HEADER_BYTES: usize = 11;
     const LONG_HEADER_BYTES: usize = 208;
@@ -30,14 +30,14 @@ pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
     let deadline_count = usize::from(value.deadline.is_some());
     let record = |bytes: usize| match key.len() + bytes {
         both @ ..=SHORT_RECORD_BYTES_MAX => {
-            allocated(SHORT_HEADER_BYTES + deadline_count * DEADLINE_BYTES + both)
+            allocation_size(SHORT_HEADER_BYTES + deadline_count * DEADLINE_BYTES + both)
         }
-        _ => LONG_HEADER_BYTES + allocated(key.len()) + allocated(bytes),
+        _ => LONG_HEADER_BYTES + allocation_size(key.len()) + allocation_size(bytes),
     };
     let record_bytes = match &value.content {
         Content::String(bytes) => record(bytes.len()),
         _ if collection.is_packed() => record(1 + collection.packed_bytes),
-        _ => LONG_HEADER_BYTES + allocated(key.len()) + collection.tree_bytes,
+        _ => LONG_HEADER_BYTES + allocation_size(key.len()) + collection.tree_bytes,
     };
     record_bytes + ENTRY_BYTES * (1 + deadline_count + usize::from(collection.has_deadlines))
 }
@@ -65,7 +65,7 @@ impl Collection {
         let with_length = |bytes: usize| bytes + if bytes < 128 { 1 } else { 2 };
         self.count += 1;
         self.packed_bytes += with_length(name_bytes) + with_length(value_bytes);
-        self.tree_bytes += allocated(HEADER_BYTES + name_bytes + value_bytes) + ENTRY_BYTES;
+        self.tree_bytes += allocation_size(HEADER_BYTES + name_bytes + value_bytes) + ENTRY_BYTES;
     }
 
     /// Adds a list's memory usage. The store groups adjacent items into chunks, and each chunk is
@@ -162,10 +162,10 @@ fn is_integer(element: &Element) -> bool {
 
 /// Returns the memory used by a key in Redis. This is an upper bound for Redis 7.0 with default
 /// settings; later versions and Valkey use less.
-pub(crate) fn in_redis(key: &[u8], value: &Value) -> usize {
+pub(crate) fn estimate_in_redis(key: &[u8], value: &Value) -> usize {
     /// The size of a hash table entry, plus its share of the buckets while the table is growing.
     const SLOT_BYTES: usize = 56;
-    let string = |bytes: usize| allocated(bytes + if bytes < 256 { 4 } else { 10 });
+    let string = |bytes: usize| allocation_size(bytes + if bytes < 256 { 4 } else { 10 });
     // Up to a quarter of a listpack's allocation can be unused.
     let packed = |bytes: usize| (bytes + if bytes < 64 { 2 } else { 10 }) * 4 / 3 + 1;
     let content_bytes = match &value.content {
@@ -173,7 +173,7 @@ pub(crate) fn in_redis(key: &[u8], value: &Value) -> usize {
         Content::String(bytes) => string(bytes.len()),
         Content::List(items) => 160 + items.iter().map(|it| packed(it.len())).sum::<usize>(),
         Content::Scanned(Scanned::Set, all) if all.len() <= 512 && all.iter().all(is_integer) => {
-            allocated(8 + 8 * all.len())
+            allocation_size(8 + 8 * all.len())
         }
         Content::Scanned(kind, elements) => {
             let is_short = |it: &Element| it.name.len() <= 64 && it.value.len() <= 64;

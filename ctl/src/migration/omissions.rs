@@ -31,7 +31,7 @@ pub(crate) struct Omission {
 /// Returns the non-empty databases that the plan excludes.
 pub(crate) async fn other_databases(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<String>> {
     let Some(only) = plan.source.database else { return Ok(Vec::new()) };
-    let used = copier.sides().source.used_databases().await?;
+    let used = copier.connections().source.used_databases().await?;
     Ok(used.iter().filter(|db| **db != only).map(u32::to_string).collect())
 }
 
@@ -54,9 +54,9 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
         add("streams", format!("these parts of streams are not copied: {parts}"));
     }
 
-    let Worker { source, target } = copier.sides();
+    let Worker { source, target } = copier.connections();
     if !plan.copies_functions() {
-        let libraries = LibraryListing::at(source).await?.libraries;
+        let libraries = LibraryListing::fetch(source).await?.libraries;
         let names = Vec::from_iter(libraries.into_keys()).join(", ");
         if !names.is_empty() {
             add("functions", format!("these function libraries are not copied: {names}"));

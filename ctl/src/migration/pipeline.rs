@@ -18,7 +18,7 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     /// Routes the following commands to the master that owns this key.
-    pub(crate) fn at(&mut self, key: &[u8]) -> &mut Pipeline {
+    pub(crate) fn route_by_key(&mut self, key: &[u8]) -> &mut Pipeline {
         self.slot = resp::hash_slot(key);
         self
     }

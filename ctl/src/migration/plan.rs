@@ -13,7 +13,7 @@ pub struct Plan {
     /// Limits the migration to keys that match this pattern, as in `SCAN … MATCH`. If set,
     /// functions are not copied.
     pub pattern: Option<String>,
-    pub existing: Existing,
+    pub existing: ExistingKeys,
     pub skips_unsupported: bool,
     /// Whether applications keep using the source during the copy, until
     /// [`Event::StopApplications`].
@@ -22,14 +22,14 @@ pub struct Plan {
 
 impl Plan {
     pub(crate) fn copies_functions(&self) -> bool {
-        self.pattern.is_none() && self.existing != Existing::Keep
+        self.pattern.is_none() && self.existing != ExistingKeys::Keep
     }
 
     /// Whether to delete function libraries that exist only on the target. A single-database
     /// migration never does, because applications that use other databases may call them.
     pub(crate) fn deletes_functions(&self) -> bool {
         self.copies_functions()
-            && self.existing == Existing::Delete
+            && self.existing == ExistingKeys::Delete
             && self.target.database.is_none()
     }
 }
@@ -52,7 +52,7 @@ pub struct Endpoint {
 /// What to do if the target already has keys. The variant names are part of the marker's value on
 /// the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Existing {
+pub enum ExistingKeys {
     Refuse,
     /// Replace keys with the same name, and keep the others.
     Replace,
@@ -96,7 +96,7 @@ pub enum Event<'a> {
     /// Progress of a pass over all keys, such as `copying`. The first event of a pass has
     /// `done == 0`.
     Progress {
-        doing: &'static str,
+        phase: &'static str,
         done: usize,
         total: usize,
     },

@@ -12,7 +12,7 @@ use crate::migration::functions::{ExtraLibraries, LibraryListing};
 use crate::migration::ledger::Task;
 use crate::migration::marker::Marker;
 use crate::migration::omissions;
-use crate::migration::plan::{Existing, Operator, Plan};
+use crate::migration::plan::{ExistingKeys, Operator, Plan};
 use crate::migration::replies::{self, Info};
 use crate::migration::server::Server;
 use crate::migration::worker::Worker;
@@ -43,10 +43,10 @@ struct Findings(Vec<Finding>);
 pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     let mut copier = Copier::connect(plan, operator).await?;
     let mut findings = Findings::default();
-    findings.check_conditions(plan, copier.sides()).await?;
-    findings.check_commands(copier.sides()).await?;
+    findings.check_conditions(plan, copier.connections()).await?;
+    findings.check_commands(copier.connections()).await?;
     let needed_bytes = findings.check_keys(plan, &mut copier).await?;
-    let sides = copier.sides();
+    let sides = copier.connections();
     findings.check_extra_libraries(&ExtraLibraries::find(plan, sides).await?);
     let (source, target) =
         (sides.source.info("default").await?, sides.target.info("default").await?);
@@ -59,13 +59,13 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     for omission in omissions {
         findings.add(Level::Warning, omission.topic, omission.text);
     }
-    findings.check_feed(plan, &mut copier.sides().source).await?;
+    findings.check_feed(plan, &mut copier.connections().source).await?;
     Ok(findings.0)
 }
 
 /// Returns a Redis command's `COMMAND INFO` flags, or `None` if the server does not know the
 /// command.
-async fn flags_of(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<String>>> {
+async fn command_flags(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<String>>> {
     let parse = |reply| match replies::first(replies::array(reply)?)? {
         [Reply::Nil] => Ok(None),
         [entry] => {
@@ -81,7 +81,7 @@ async fn flags_of(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<S
 }
 
 /// Formats a byte count, rounding up so that required memory is never understated.
-fn size(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     match bytes.div_ceil(1 << 10) {
         kibibytes @ ..1_024 => format!("{kibibytes} KiB"),
         kibibytes => format!("{:.1} MiB", (kibibytes as f64 / 102.4).ceil() / 10.0),
@@ -112,14 +112,14 @@ impl Findings {
         let mut working_count = 0;
         let mut tool_commands = Vec::new();
         for (name, count) in &used {
-            if flags_of(target, name).await?.is_some_and(|flags| !has(&flags, "unsupported")) {
+            if command_flags(target, name).await?.is_some_and(|flags| !has(&flags, "unsupported")) {
                 working_count += 1;
                 continue;
             }
             let words = name.replace('|', " ").to_uppercase();
             let text =
                 format!("the target does not support {words} (calls on the source: {count})");
-            match flags_of(source, name).await {
+            match command_flags(source, name).await {
                 Ok(Some(flags)) if !DATA_FLAGS.iter().any(|flag| has(&flags, flag)) => {
                     tool_commands.push(words);
                 }
@@ -155,41 +155,49 @@ impl Findings {
     /// Reports whether the source's keys can be copied, and returns an estimate of the memory they
     /// need on the target.
     async fn check_keys(&mut self, plan: &Plan, copier: &mut Copier<'_>) -> Result<u64> {
-        let Listing { source, target } = copier.list().await?;
+        let Listing { source, target } = copier.list_keys().await?;
         for key in source {
-            if plan.existing != Existing::Keep || !target.contains(&key) {
+            if plan.existing != ExistingKeys::Keep || !target.contains(&key) {
                 copier.ledger.assign(key, Task::Inspect);
             }
         }
-        let own = target.iter().filter(|key| !copier.ledger.contains(key)).count();
-        let common = target.len() - own;
-        let is_resumed = Marker::of(plan).was_left(&mut copier.sides().target).await?;
+        let target_only_count = target.iter().filter(|key| !copier.ledger.contains(key)).count();
+        let shared_count = target.len() - target_only_count;
+        let is_resumed =
+            Marker::of(plan).exists_from_earlier_run(&mut copier.connections().target).await?;
         let (level, text) = match plan.existing {
             _ if target.is_empty() => (Level::Ok, "it has no keys".to_owned()),
-            Existing::Keep => (Level::Ok, format!("its {own} keys will be kept")),
-            Existing::Replace => {
-                (Level::Warning, format!("{common} keys will be replaced, and {own} kept"))
-            }
-            Existing::Refuse if !is_resumed => {
+            ExistingKeys::Keep => (Level::Ok, format!("its {target_only_count} keys will be kept")),
+            ExistingKeys::Replace => (
+                Level::Warning,
+                format!("{shared_count} keys will be replaced, and {target_only_count} kept"),
+            ),
+            ExistingKeys::Refuse if !is_resumed => {
                 (Level::Problem, format!("it has {} keys; add --replace or --delete", target.len()))
             }
-            _ => (Level::Warning, format!("{common} keys will be replaced, and {own} deleted")),
+            _ => (
+                Level::Warning,
+                format!("{shared_count} keys will be replaced, and {target_only_count} deleted"),
+            ),
         };
         self.add(level, "target", text);
 
-        copier.round(Some("reading")).await?;
+        copier.run_round(Some("reading")).await?;
         copier.drain().await?;
         let ledger = &copier.ledger;
-        let mut text = format!("{} can be copied", ledger.all_seen().count());
-        if let Some((key, seen)) = ledger.all_seen().max_by_key(|(_, seen)| seen.memory_bytes) {
-            text += &format!("; {key} is the largest, at {}", size(seen.memory_bytes as u64));
+        let mut text = format!("{} can be copied", ledger.observations().count());
+        if let Some((key, seen)) = ledger.observations().max_by_key(|(_, seen)| seen.memory_bytes) {
+            text +=
+                &format!("; {key} is the largest, at {}", format_size(seen.memory_bytes as u64));
         }
         self.add(Level::Ok, "keys", text);
-        let mut needed_bytes = ledger.all_seen().map(|(_, seen)| seen.memory_bytes as u64).sum();
+        let mut needed_bytes =
+            ledger.observations().map(|(_, seen)| seen.memory_bytes as u64).sum();
         let mut unsupported = ledger.unsupported();
         if plan.copies_functions() {
-            let source = &mut copier.sides().source;
-            for code in LibraryListing::at(source).await?.into_supported(&mut unsupported).values()
+            let source = &mut copier.connections().source;
+            for code in
+                LibraryListing::fetch(source).await?.into_supported(&mut unsupported).values()
             {
                 // Add overhead, because a server stores more than just a library's source code.
                 needed_bytes += 1_024 + 2 * code.len() as u64;
@@ -224,16 +232,16 @@ impl Findings {
     }
 
     fn check_memory(&mut self, plan: &Plan, needed_bytes: u64, target: &Info, is_paxos: bool) {
-        let text = format!("the keys need about {}", size(needed_bytes));
+        let text = format!("the keys need about {}", format_size(needed_bytes));
         let limit = target.sum("maxmemory");
         if limit == 0 {
             return self.add(Level::Ok, "memory", text + ", and the target has no limit");
         }
         let free_bytes = limit.saturating_sub(target.sum("used_memory"));
-        let mut text = format!("{text}, and the target has room for {}", size(free_bytes));
+        let mut text = format!("{text}, and the target has room for {}", format_size(free_bytes));
         let empty_bytes =
             if is_paxos { EMPTY_CLUSTER_BYTES } else { target.sum("used_memory_startup") };
-        let replaces_all = matches!(plan.existing, Existing::Refuse | Existing::Delete)
+        let replaces_all = matches!(plan.existing, ExistingKeys::Refuse | ExistingKeys::Delete)
             && plan.pattern.is_none()
             && plan.target.database.is_none()
             && target.lines("db").next().is_some();

@@ -11,7 +11,7 @@ use crate::migration::error::{Error, Result};
 use crate::migration::functions::{ExtraLibraries, Functions};
 use crate::migration::ledger::{Key, Task};
 use crate::migration::marker::Marker;
-use crate::migration::plan::{Event, Existing, Operator, Plan, Summary};
+use crate::migration::plan::{Event, ExistingKeys, Operator, Plan, Summary};
 use crate::migration::worker::Worker;
 use crate::migration::{omissions, replies};
 
@@ -37,21 +37,21 @@ struct Migration<'a> {
     marker: Marker,
     conditions: Conditions,
     /// The indexes of the source masters on which the migration has blocked writes.
-    blocked: Vec<usize>,
+    blocked_masters: Vec<usize>,
     functions: Functions,
     summary: Summary,
 }
 
 pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     let mut copier = Copier::connect(plan, operator).await?;
-    let conditions = Conditions::capture(plan, copier.sides()).await?;
-    conditions.check(copier.sides()).await?;
+    let conditions = Conditions::capture(plan, copier.connections()).await?;
+    conditions.check(copier.connections()).await?;
     let has_other_databases = !omissions::other_databases(plan, &mut copier).await?.is_empty();
     let mut it = Migration {
         plan,
         operator,
         conditions,
-        blocked: Vec::new(),
+        blocked_masters: Vec::new(),
         copier,
         is_partial: plan.pattern.is_some() || has_other_databases,
         feed: None,
@@ -60,14 +60,14 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
         summary: Summary::default(),
     };
     it.report_omissions().await?;
-    if plan.existing == Existing::Keep {
+    if plan.existing == ExistingKeys::Keep {
         it.add_missing().await?;
     } else if plan.follows {
         it.follow_and_cut_over().await?;
     } else {
         it.copy_once().await?;
     }
-    for (_, seen) in it.copier.ledger.all_seen() {
+    for (_, seen) in it.copier.ledger.observations() {
         it.summary.keys += 1;
         it.summary.expiring += usize::from(seen.digest.has_deadlines());
     }
@@ -76,7 +76,7 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
 
 impl Migration<'_> {
     async fn follow_and_cut_over(&mut self) -> Result<()> {
-        let source = &mut self.copier.sides().source;
+        let source = &mut self.copier.connections().source;
         self.feed = Some(Feed::open(source).await?);
         let must_block =
             !source.facts.is_paxos && self.operator.wants_source_blocked(self.is_partial);
@@ -111,7 +111,7 @@ impl Migration<'_> {
     }
 
     async fn copy_once(&mut self) -> Result<()> {
-        match Feed::open(&mut self.copier.sides().source).await {
+        match Feed::open(&mut self.copier.connections().source).await {
             Ok(feed) => self.feed = Some(feed),
             Err(Error::CannotFollow(_)) => {
                 self.warn(
@@ -127,12 +127,12 @@ impl Migration<'_> {
     }
 
     async fn add_missing(&mut self) -> Result<()> {
-        let Listing { source, target } = self.copier.list().await?;
+        let Listing { source, target } = self.copier.list_keys().await?;
         for key in source.into_iter().filter(|key| !target.contains(key)) {
             self.copier.ledger.assign(key, Task::Add);
         }
         self.copier.kept = target;
-        self.copier.round(Some("copying")).await?;
+        self.copier.run_round(Some("copying")).await?;
         self.copier.drain().await?;
         self.summary.skipped = self.copier.ledger.unsupported();
         self.check().await?;
@@ -145,20 +145,23 @@ impl Migration<'_> {
     /// that flags the migration as unfinished.
     async fn finish(&mut self) -> Result<()> {
         self.report_omissions().await?;
-        if let Some(text) = ExtraLibraries::find(self.plan, self.copier.sides()).await?.warning() {
+        if let Some(text) =
+            ExtraLibraries::find(self.plan, self.copier.connections()).await?.warning()
+        {
             self.warn(text);
         }
         let Copier { kept, ledger, .. } = &self.copier;
         let kept = Vec::from_iter(kept.iter().filter(|key| !ledger.contains(key)));
         self.summary.kept = kept.len();
-        if let (Existing::Refuse | Existing::Delete, Some(key)) = (self.plan.existing, kept.first())
+        if let (ExistingKeys::Refuse | ExistingKeys::Delete, Some(key)) =
+            (self.plan.existing, kept.first())
         {
             self.warn(format!(
                 "an application created keys on the target during the migration, such as {key}; \
                  they are kept"
             ));
         }
-        self.marker.remove(&mut self.copier.sides().target).await
+        self.marker.remove(&mut self.copier.connections().target).await
     }
 
     /// Warns about everything that is not copied, unless an earlier call already reported it.
@@ -178,17 +181,17 @@ impl Migration<'_> {
 
     /// Copies and compares each key once.
     async fn copy_all(&mut self) -> Result<()> {
-        let began = Instant::now();
-        let listing = self.copier.list().await?;
+        let started_at = Instant::now();
+        let listing = self.copier.list_keys().await?;
         let target_count = listing.target.len();
         let only_target = self.assign_all(listing);
-        let listed = began.elapsed();
+        let listing_time = started_at.elapsed();
         self.claim_target(target_count - only_target.len(), only_target.len()).await?;
         self.handle_target_only_keys(only_target);
 
-        let began = Instant::now();
-        self.summary.first_copy_keys = self.copier.round(Some("copying")).await?;
-        self.summary.first_copy = listed + began.elapsed();
+        let started_at = Instant::now();
+        self.summary.first_copy_keys = self.copier.run_round(Some("copying")).await?;
+        self.summary.first_copy = listing_time + started_at.elapsed();
         self.copy_functions().await?;
         self.report_omissions().await?;
         if !self.copier.follow_target().await? && self.plan.follows {
@@ -198,7 +201,7 @@ impl Migration<'_> {
             );
         }
         self.collect_changes().await?;
-        self.copier.round(Some("comparing")).await?;
+        self.copier.run_round(Some("comparing")).await?;
         Ok(())
     }
 
@@ -216,7 +219,7 @@ impl Migration<'_> {
     }
 
     fn handle_target_only_keys(&mut self, keys: HashSet<Key>) {
-        if self.plan.existing == Existing::Replace {
+        if self.plan.existing == ExistingKeys::Replace {
             self.copier.kept = keys;
             return;
         }
@@ -226,27 +229,36 @@ impl Migration<'_> {
         }
     }
 
-    /// Checks that the migration may change the target's keys, and writes the marker key. `common`
-    /// is the number of keys that exist on both sides, and `own` is the number that exist only on
-    /// the target.
-    async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
-        let is_resumed = self.marker.was_left(&mut self.copier.sides().target).await?;
-        let surplus = ExtraLibraries::find(self.plan, self.copier.sides()).await?;
+    /// Checks that the migration may change the target's keys, and writes the marker key.
+    /// `shared_count` is the number of keys that exist on both sides, and `target_only_count` is
+    /// the number that exist only on the target.
+    async fn claim_target(&mut self, shared_count: usize, target_only_count: usize) -> Result<()> {
+        let is_resumed =
+            self.marker.exists_from_earlier_run(&mut self.copier.connections().target).await?;
+        let surplus = ExtraLibraries::find(self.plan, self.copier.connections()).await?;
         let libraries = surplus.names_to_delete();
         match self.plan.existing {
-            _ if common + own + libraries.len() == 0 => {}
-            Existing::Refuse if !is_resumed => return Err(Error::TargetHasKeys(common + own)),
-            Existing::Replace if is_resumed && own > 0 => self.warn(format!(
-                "keeping {own} keys that exist only on the target. Some may have been copied by \
-                 the interrupted run and deleted on the source since then"
+            _ if shared_count + target_only_count + libraries.len() == 0 => {}
+            ExistingKeys::Refuse if !is_resumed => {
+                return Err(Error::TargetHasKeys(shared_count + target_only_count));
+            }
+            ExistingKeys::Replace if is_resumed && target_only_count > 0 => self.warn(format!(
+                "keeping {target_only_count} keys that exist only on the target. Some may have \
+                 been copied by the interrupted run and deleted on the source since then"
             )),
-            Existing::Replace => {}
-            _ if self.operator.allows_overwrite(is_resumed, common, own, libraries) => {
-                self.functions.claim(libraries)
+            ExistingKeys::Replace => {}
+            _ if self.operator.allows_overwrite(
+                is_resumed,
+                shared_count,
+                target_only_count,
+                libraries,
+            ) =>
+            {
+                self.functions.mark_deletable(libraries)
             }
             _ => return Err(Error::Declined),
         }
-        let Worker { source, target } = self.copier.sides();
+        let Worker { source, target } = self.copier.connections();
         if !self.marker.write(target).await? {
             self.warn(
                 "this user is not permitted to write the marker key on the target, so resuming an \
@@ -261,7 +273,7 @@ impl Migration<'_> {
 
     async fn take_changes(&mut self) -> Result<Changes> {
         match &mut self.feed {
-            Some(feed) => feed.take(&mut self.copier.sides().source).await,
+            Some(feed) => feed.take(&mut self.copier.connections().source).await,
             None => Ok(Changes::default()),
         }
     }
@@ -275,8 +287,8 @@ impl Migration<'_> {
     /// end.
     async fn check(&mut self) -> Result<()> {
         self.copier.record_target_changes(&[]).await?;
-        self.conditions.check(self.copier.sides()).await?;
-        self.marker.check(&mut self.copier.sides().target).await?;
+        self.conditions.check(self.copier.connections()).await?;
+        self.marker.check(&mut self.copier.connections().target).await?;
         match self.copier.ledger.changed_at_target() {
             Some(key) => Err(Error::TargetIsBusy(key.to_string())),
             None => Ok(()),
@@ -296,7 +308,7 @@ impl Migration<'_> {
     }
 
     async fn list_again(&mut self) -> Result<()> {
-        let listing = self.copier.list().await?;
+        let listing = self.copier.list_keys().await?;
         let only_target = self.assign_all(listing);
         // Keep the keys that exist only on the target. Applications may have created them during
         // the migration, and the operator has not agreed to delete them.
@@ -307,11 +319,11 @@ impl Migration<'_> {
     /// Runs one round of copying and comparing changed keys while the applications are running.
     /// Returns its duration.
     async fn follow_round(&mut self) -> Result<Duration> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         self.collect_changes().await?;
         self.ensure_no_failed_keys(true)?;
-        self.copier.round(None).await?;
-        Ok(began.elapsed())
+        self.copier.run_round(None).await?;
+        Ok(started_at.elapsed())
     }
 
     /// Copies changed keys in rounds until one takes less than `SHORT_ROUND`, or is no faster than
@@ -333,7 +345,7 @@ impl Migration<'_> {
     async fn rehearse(&mut self) -> Result<()> {
         self.catch_up().await?;
         self.copier.ledger.begin_final_rounds();
-        self.copier.round(Some("measuring")).await?;
+        self.copier.run_round(Some("measuring")).await?;
         Ok(())
     }
 
@@ -360,8 +372,8 @@ impl Migration<'_> {
     }
 
     async fn block_source(&mut self) -> Result<()> {
-        self.blocked.clear();
-        let source = &mut self.copier.sides().source;
+        self.blocked_masters.clear();
+        let source = &mut self.copier.connections().source;
         for (master, address) in source.facts.clone().masters.iter().enumerate() {
             if source.setting(master, LAG_SETTING).await?.as_deref() == Some("0") {
                 let text = format!(
@@ -383,7 +395,7 @@ impl Migration<'_> {
                     if let Some(feed) = &mut self.feed {
                         feed.record_own_config_set();
                     }
-                    self.blocked.push(master);
+                    self.blocked_masters.push(master);
                     self.operator.notify(Event::Blocked { address, undo: &undo });
                 }
                 Err(message) => {
@@ -399,8 +411,8 @@ impl Migration<'_> {
 
     /// Warns if a blocked master accepts writes again.
     async fn check_block(&mut self) -> Result<()> {
-        for master in self.blocked.clone() {
-            let source = &mut self.copier.sides().source;
+        for master in self.blocked_masters.clone() {
+            let source = &mut self.copier.connections().source;
             if source.setting(master, BLOCKING_SETTING).await?.as_deref() != Some(BLOCKING_VALUE)
                 || source.setting(master, LAG_SETTING).await?.as_deref() == Some("0")
             {
@@ -416,7 +428,7 @@ impl Migration<'_> {
     /// Copies and compares the remaining keys until the target equals the source. Fails with
     /// [`Error::SourceIsBusy`] if an application writes in the meantime.
     async fn final_rounds(&mut self) -> Result<()> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         if self.feed.is_none() {
             self.list_again().await?;
         }
@@ -435,7 +447,7 @@ impl Migration<'_> {
             if changes.all_keys_changed {
                 continue;
             }
-            let written = self.copier.find_write(&changes, self.is_partial).await?;
+            let written = self.copier.find_source_write(&changes, self.is_partial).await?;
             if let Some(key) = written {
                 self.assign_changes(changes).await?;
                 return Err(Error::SourceIsBusy(key.to_string()));
@@ -447,7 +459,7 @@ impl Migration<'_> {
         }
         self.ensure_no_failed_keys(false)?;
         self.delete_skipped().await?;
-        self.summary.pause = began.elapsed();
+        self.summary.pause = started_at.elapsed();
         Ok(())
     }
 
@@ -455,7 +467,7 @@ impl Migration<'_> {
     /// otherwise mistake for current ones.
     async fn delete_skipped(&mut self) -> Result<()> {
         let count = self.copier.delete_skipped().await?
-            + self.functions.delete_skipped(&mut self.copier.sides().target).await?;
+            + self.functions.delete_skipped(&mut self.copier.connections().target).await?;
         if count > 0 {
             self.warn(format!(
                 "deleted the target's old versions of skipped keys and libraries: {count}"
@@ -469,7 +481,7 @@ impl Migration<'_> {
     async fn copy_functions(&mut self) -> Result<()> {
         self.summary.skipped = self.copier.ledger.unsupported();
         if self.plan.copies_functions() {
-            self.functions.copy(self.copier.sides(), &mut self.summary.skipped).await?;
+            self.functions.copy(self.copier.connections(), &mut self.summary.skipped).await?;
         }
         self.ensure_all_supported()
     }
@@ -496,9 +508,9 @@ impl Migration<'_> {
         while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
             tokio::time::sleep(ROUND_DELAY).await;
             let changes = self.take_changes().await?;
-            let key = self.copier.find_write(&changes, self.is_partial).await?;
+            let key = self.copier.find_source_write(&changes, self.is_partial).await?;
             self.summary.late_write = key.map(|key| key.to_string());
-            self.conditions.check_source(&mut self.copier.sides().source).await?;
+            self.conditions.check_source(&mut self.copier.connections().source).await?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use redis_client::resp::Reply;
 use crate::migration::error::Result;
 use crate::migration::pipeline::{Pipeline, arg};
 use crate::migration::replies::{self, Parsed, UNEXPECTED_FORMAT};
-use crate::migration::server::{Facts, Server};
+use crate::migration::server::{Server, ServerInfo};
 use crate::migration::value::{Content, Element, Scanned, Value};
 
 /// The desired size of a page, the part of a value that one command reads. A larger page would
@@ -59,7 +59,7 @@ pub(crate) async fn begin<'a>(
         if facts.has_expire_time { ("PEXPIRETIME", 0) } else { ("PTTL", facts.now_ms()) };
     let mut pipeline = Pipeline::default();
     for key in keys {
-        pipeline.at(key).push(&[b"TYPE", key]);
+        pipeline.route_by_key(key).push(&[b"TYPE", key]);
         pipeline.push(&[deadline_command.as_bytes(), key]);
         if facts.has_memory_usage {
             pipeline.push(&[b"MEMORY", b"USAGE", key]);
@@ -113,19 +113,19 @@ pub(crate) async fn finish(
 ) -> Result<Vec<Parsed<Value>>> {
     loop {
         let mut pipeline = Pipeline::default();
-        let mut asking = Vec::new();
+        let mut pending_readers = Vec::new();
         for reader in readers.iter_mut().filter(|reader| !matches!(reader.next, Next::Done)) {
             let before = pipeline.len();
             reader.request_next(&mut pipeline);
-            asking.push((reader, pipeline.len() - before));
+            pending_readers.push((reader, pipeline.len() - before));
         }
-        if asking.is_empty() {
+        if pending_readers.is_empty() {
             return Ok(readers.into_iter().map(|reader| reader.value).collect());
         }
         let mut replies = server.call(&pipeline).await?.into_iter();
-        for (reader, count) in asking {
-            let own: Vec<Reply> = replies.by_ref().take(count).collect();
-            if let Err(reason) = reader.add(own, &server.facts) {
+        for (reader, count) in pending_readers {
+            let reader_replies: Vec<Reply> = replies.by_ref().take(count).collect();
+            if let Err(reason) = reader.add(reader_replies, &server.facts) {
                 reader.value = Err(reason);
                 reader.next = Next::Done;
             }
@@ -142,7 +142,7 @@ pub(crate) async fn read(server: &mut Server<'_>, keys: &[&[u8]]) -> Result<Vec<
 impl Reader<'_> {
     fn request_next(&self, out: &mut Pipeline) {
         let Reader { key, page_elements: count, .. } = *self;
-        out.at(key);
+        out.route_by_key(key);
         match (self.value.as_ref().map(|value| &value.content), &self.next) {
             (Ok(Content::String(_)), _) => out.push(&[b"GET", key]),
             (Ok(Content::List(items)), _) => {
@@ -172,16 +172,16 @@ impl Reader<'_> {
 
     /// Parses the replies to the commands that [`Reader::request_next`] sent, adds their contents
     /// to the value, and chooses the next step.
-    fn add(&mut self, mut replies: Vec<Reply>, facts: &Facts) -> Parsed<()> {
+    fn add(&mut self, mut replies: Vec<Reply>, facts: &ServerInfo) -> Parsed<()> {
         let count = self.page_elements;
         if let Next::Page { .. } = self.next {
             // The page size for a large key grows gradually, because its elements may be large too.
-            let fitting = count * PAGE_BYTES / replies[0].memory_bytes();
-            self.page_elements = fitting.clamp(1, PAGE_ELEMENTS_MAX).min(8 * count);
+            let elements_per_page = count * PAGE_BYTES / replies[0].memory_bytes();
+            self.page_elements = elements_per_page.clamp(1, PAGE_ELEMENTS_MAX).min(8 * count);
         }
         let content = &mut self.value.as_mut().expect("a failed reader is done").content;
-        let asked = std::mem::replace(&mut self.next, Next::Done);
-        match (&mut *content, asked) {
+        let current_step = std::mem::replace(&mut self.next, Next::Done);
+        match (&mut *content, current_step) {
             (Content::String(bytes), _) => match replies.remove(0) {
                 Reply::Nil => *content = Content::Absent,
                 reply => *bytes = replies::string(reply)?,

@@ -31,7 +31,7 @@ const PER_KEY_ERRORS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
 
 /// The source's or target's masters and capabilities, discovered over the first connection.
 #[derive(Default)]
-pub(crate) struct Facts {
+pub(crate) struct ServerInfo {
     /// The `host:port` of each master.
     pub(crate) masters: Vec<String>,
     /// Maps the first hash slot of each range to the index of its master in `masters`.
@@ -48,7 +48,7 @@ pub(crate) struct Facts {
     pub(crate) clock_ahead_ms: i64,
 }
 
-impl Facts {
+impl ServerInfo {
     pub(crate) fn now_ms(&self) -> i64 {
         local_ms() + self.clock_ahead_ms
     }
@@ -102,9 +102,9 @@ fn local_ms() -> i64 {
 pub(crate) struct Server<'a> {
     side: Side,
     endpoint: &'a Endpoint,
-    pub(crate) facts: Rc<Facts>,
+    pub(crate) facts: Rc<ServerInfo>,
     connections: Vec<Connection>,
-    selected: u32,
+    selected_db: u32,
     /// Whether a closed connection may be replaced. False for connections that listen for key
     /// changes, because reconnecting restores only authentication and the selected database, not
     /// the subscription.
@@ -115,7 +115,7 @@ impl<'a> Server<'a> {
     /// Discovers the masters behind an endpoint, and their capabilities.
     pub(crate) async fn discover(side: Side, endpoint: &'a Endpoint) -> Result<Server<'a>> {
         let only_endpoint =
-            || Facts { masters: vec![endpoint.address.clone()], ..Facts::default() };
+            || ServerInfo { masters: vec![endpoint.address.clone()], ..ServerInfo::default() };
         let greeting = async {
             let mut first = Server::open(side, endpoint, Rc::new(only_endpoint())).await?;
             Ok((first.info("default").await?, first))
@@ -137,7 +137,7 @@ impl<'a> Server<'a> {
         }
         let bulk_max = first.setting(0, "proto-max-bulk-len").await?;
         let memory_usage = first.query(0, &[b"MEMORY", b"USAGE", b""]).await?;
-        let mut facts = Facts {
+        let mut facts = ServerInfo {
             is_paxos: info.values("paxos_node_version").next().is_some(),
             has_expire_time: first.supports(b"PEXPIRETIME").await?,
             has_field_expiry: first.supports(b"HPEXPIRETIME").await?,
@@ -156,13 +156,13 @@ impl<'a> Server<'a> {
         Server::open(side, endpoint, Rc::new(facts)).await
     }
 
-    async fn open(side: Side, endpoint: &'a Endpoint, facts: Rc<Facts>) -> Result<Server<'a>> {
+    async fn open(side: Side, endpoint: &'a Endpoint, facts: Rc<ServerInfo>) -> Result<Server<'a>> {
         let mut server = Server {
             side,
             endpoint,
             facts,
             connections: Vec::new(),
-            selected: 0,
+            selected_db: 0,
             may_reconnect: true,
         };
         for master in 0..server.facts.masters.len() {
@@ -197,8 +197,9 @@ impl<'a> Server<'a> {
                 replies::no_error(reply).map_err(rejected)?;
             }
         }
-        if self.selected != 0 {
-            let reply = connection.call(&[b"SELECT", &arg(self.selected)]).await.map_err(lost)?;
+        if self.selected_db != 0 {
+            let reply =
+                connection.call(&[b"SELECT", &arg(self.selected_db)]).await.map_err(lost)?;
             replies::no_error(reply).map_err(rejected)?;
         }
         Ok(connection)
@@ -224,7 +225,7 @@ impl<'a> Server<'a> {
         Ok(Server { may_reconnect: false, ..self.open_another().await? })
     }
 
-    pub(crate) fn lost(&self, lost: ConnectionError) -> Error {
+    pub(crate) fn connection_error(&self, lost: ConnectionError) -> Error {
         Error::Lost(self.side, lost)
     }
 
@@ -301,7 +302,7 @@ impl<'a> Server<'a> {
     /// Selects database `db`, or the endpoint's database if it specifies one.
     pub(crate) async fn select(&mut self, db: u32) -> Result<()> {
         let db = self.endpoint.database.unwrap_or(db);
-        if db == self.selected {
+        if db == self.selected_db {
             return Ok(());
         }
         self.send_to_all(&[b"SELECT", &arg(db)]).await.map_err(|error| match error {
@@ -311,7 +312,7 @@ impl<'a> Server<'a> {
             }
             other => other,
         })?;
-        self.selected = db;
+        self.selected_db = db;
         Ok(())
     }
 

@@ -92,7 +92,7 @@ impl Value {
 
     /// Appends the commands that set `key` to this value, regardless of its current contents.
     pub(crate) fn write(&self, key: &[u8], out: &mut Pipeline) {
-        out.at(key);
+        out.route_by_key(key);
         if let Content::String(bytes) = &self.content {
             return match self.deadline {
                 Some(ms) => out.push(&[b"SET", key, bytes, b"PXAT", &arg(ms)]),

@@ -28,11 +28,11 @@ pub(crate) struct Worker<'a> {
 
 /// A value read from the source that the target can store. `Err` holds the key's outcome if there
 /// is nothing to write or compare, for example because its type is unsupported.
-type Checked = Result<(Value, Option<Observation>), Outcome>;
+type CheckedValue = Result<(Value, Option<Observation>), Outcome>;
 
 impl Worker<'_> {
     /// Runs `task` on `keys` in database `db`, and returns the outcome for each key.
-    pub(crate) async fn work(
+    pub(crate) async fn run_task(
         &mut self,
         task: Task,
         db: u32,
@@ -61,7 +61,7 @@ impl Worker<'_> {
         let originals = reading::finish(&mut self.source, group);
         let (originals, copies) =
             try_join(originals, reading::read(&mut self.target, compared)).await?;
-        let mut values: Vec<Checked> =
+        let mut values: Vec<CheckedValue> =
             keys.iter().zip(originals).map(|(key, value)| self.check(task, key, value)).collect();
         match task {
             Task::Copy | Task::CopyIfPresent => self.write(&keys, &mut values).await?,
@@ -70,14 +70,16 @@ impl Worker<'_> {
             Task::Inspect => {}
         }
         let outcomes = values.into_iter().map(|value| match (value, task) {
-            (Ok((_, seen)), Task::Copy | Task::CopyIfPresent) => Outcome::Copied(seen),
-            (Ok((_, seen)), _) => Outcome::Done(seen),
+            (Ok((_, observation)), Task::Copy | Task::CopyIfPresent) => {
+                Outcome::Copied(observation)
+            }
+            (Ok((_, observation)), _) => Outcome::Done(observation),
             (Err(outcome), _) => outcome,
         });
         Ok(outcomes.collect())
     }
 
-    fn check(&self, task: Task, key: &[u8], value: Parsed<Value>) -> Checked {
+    fn check(&self, task: Task, key: &[u8], value: Parsed<Value>) -> CheckedValue {
         let value =
             value.map_err(|message| Outcome::Failed(format!("the source replied: {message}")))?;
         let (size, digest) = (value.size(key), Digest::of(&value));
@@ -103,19 +105,21 @@ impl Worker<'_> {
             }
             _ => {
                 let memory_bytes = match task {
-                    Task::Inspect if self.target.facts.is_paxos => memory::in_cluster(key, &value),
-                    Task::Inspect => memory::in_redis(key, &value),
+                    Task::Inspect if self.target.facts.is_paxos => {
+                        memory::estimate_in_cluster(key, &value)
+                    }
+                    Task::Inspect => memory::estimate_in_redis(key, &value),
                     _ => 0,
                 };
                 let (weight_bytes, is_consistent) = (size.weight_bytes, value.is_consistent());
-                let seen = Observation { weight_bytes, memory_bytes, digest, is_consistent };
-                return Ok((value, Some(seen)));
+                let observation = Observation { weight_bytes, memory_bytes, digest, is_consistent };
+                return Ok((value, Some(observation)));
             }
         };
         Err(Outcome::Unsupported(reason))
     }
 
-    async fn write(&mut self, keys: &[&[u8]], values: &mut [Checked]) -> Result<()> {
+    async fn write(&mut self, keys: &[&[u8]], values: &mut [CheckedValue]) -> Result<()> {
         let mut pipeline = Pipeline::default();
         let mut counts = Vec::with_capacity(keys.len());
         for (key, value) in keys.iter().zip(&*values) {
@@ -142,12 +146,12 @@ impl Worker<'_> {
         self.source.facts.now_ms().max(self.target.facts.now_ms())
     }
 
-    fn compare(&self, values: &mut [Checked], copies: Vec<Parsed<Value>>) {
+    fn compare(&self, values: &mut [CheckedValue], copies: Vec<Parsed<Value>>) {
         let now_ms = self.now_ms();
         let absent = Digest::default();
         for (value, copy) in values.iter_mut().zip(copies) {
-            let Ok((_, seen)) = value else { continue };
-            let original = seen.as_ref().map_or(&absent, |seen| &seen.digest);
+            let Ok((_, observation)) = value else { continue };
+            let original = observation.as_ref().map_or(&absent, |observation| &observation.digest);
             match copy.map(|copy| Digest::of(&copy)) {
                 Ok(copy) if original.matches(&copy, now_ms) => {}
                 Ok(copy) => {
@@ -162,7 +166,7 @@ impl Worker<'_> {
     /// Writes and verifies each value under a temporary name, then renames it with `RENAMENX`. This
     /// way, applications never see an incomplete key, and a key that they create in the meantime is
     /// preserved.
-    async fn add(&mut self, keys: &[&[u8]], values: &mut [Checked]) -> Result<()> {
+    async fn add(&mut self, keys: &[&[u8]], values: &mut [CheckedValue]) -> Result<()> {
         let names: Vec<Vec<u8>> = keys.iter().map(|key| [key, TEMP_SUFFIX].concat()).collect();
         let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
         self.write(&names, values).await?;

@@ -6,26 +6,28 @@ use api::messages::{Message, message};
 use hosts::Host;
 
 use super::repeats;
-use crate::error::{Error, code_and_word, word};
+use crate::error::{Error, code_and_name, kind_name};
 
 /// Formats an error. Errors and hints that are identical across several `hosts` appear once.
 /// `complete` adds missing options to the commands in hints.
 pub(super) fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) -> String) -> String {
-    let errors = with_others(error);
+    let errors = flatten_errors(error);
     let comparable_text =
-        |it: &Error| message!(word(it.kind), &*it.doing, Message::join(&it.causes, "\n"));
+        |it: &Error| message!(kind_name(it.kind), &*it.headline, Message::join(&it.causes, "\n"));
     let mut text = String::new();
     for group in
         repeats::group(hosts, errors.iter().map(|it| (it.host.as_deref(), comparable_text(it))))
     {
         let error = errors[group.first];
-        let head = format!("error[{}] {}", code_and_word(error.kind).1, group.names.join(", "));
+        let head = format!("error[{}] {}", code_and_name(error.kind).1, group.names.join(", "));
         // Indent continuation lines, so that quoted text cannot be mistaken for an error or a hint.
-        let doing = group.for_all(&*error.doing).replace('\n', "\n  ");
-        let _ = writeln!(text, "{}: {doing}", head.trim_end());
+        let summary = group.format_for_all_hosts(&*error.headline).replace('\n', "\n  ");
+        let _ = writeln!(text, "{}: {summary}", head.trim_end());
         for cause in repeats::merge_messages(hosts, &error.causes) {
             let mut prefix = "  caused by: ";
-            for line in group.for_all(cause).lines().filter(|line| !line.trim().is_empty()) {
+            for line in
+                group.format_for_all_hosts(cause).lines().filter(|line| !line.trim().is_empty())
+            {
                 let _ = writeln!(text, "{prefix}{line}");
                 prefix = "             ";
             }
@@ -39,8 +41,8 @@ pub(super) fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) ->
 }
 
 /// Returns `error` and all errors that were merged into it, as a flat list.
-fn with_others(error: &Error) -> Vec<&Error> {
-    std::iter::once(error).chain(error.others.iter().flat_map(with_others)).collect()
+fn flatten_errors(error: &Error) -> Vec<&Error> {
+    std::iter::once(error).chain(error.others.iter().flat_map(flatten_errors)).collect()
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ pub fn group<'a>(
 impl Group<'_> {
     /// Rewrites `message`, which is a part of the group's first message, so that it applies to all
     /// hosts in the group. The caller prints the host names next to it.
-    pub fn for_all(&self, message: impl Into<Message>) -> String {
+    pub fn format_for_all_hosts(&self, message: impl Into<Message>) -> String {
         let message = map_texts(message.into(), |text| host_tokens::generalize(text, &self.hosts));
         match self.hosts.first() {
             Some(first) => retarget_commands(message, &first.name, &self.names).to_string(),

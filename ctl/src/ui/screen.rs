@@ -5,7 +5,8 @@
 //! module, the cursor instead rests on the first row, and each frame replaces everything below it.
 //!
 //! The size that the terminal reports may be outdated, and the terminal may be resized in the
-//! middle of a frame, so returning to the first row must not depend on the width: see [`codes`].
+//! middle of a frame, so returning to the first row must not depend on the width: see
+//! [`redraw_sequence`].
 //!
 //! Escape sequences cannot reach the scrollback, so rows that a resize pushes off the top remain
 //! there.
@@ -44,7 +45,7 @@ struct State {
     /// The last complete frame.
     frame: Vec<String>,
     /// The frame that was last drawn, and the size of the terminal at that time.
-    drawn: (Vec<String>, (u16, u16)),
+    last_drawn: (Vec<String>, (u16, u16)),
     has_ended: bool,
 }
 
@@ -84,7 +85,7 @@ impl Screen {
 
     fn draw(&self, rows: &[String], columns: usize) -> io::Result<()> {
         let mut term = &self.term;
-        io::Write::write_all(&mut term, codes(rows, columns).as_bytes())?;
+        io::Write::write_all(&mut term, redraw_sequence(rows, columns).as_bytes())?;
         term.flush()
     }
 }
@@ -94,7 +95,7 @@ impl Screen {
 ///
 /// The terminal truncates overlong rows, so each row takes exactly one line. Rows are drawn from
 /// last to first, so that the cursor only moves across empty lines, which a resize cannot reflow.
-fn codes(rows: &[String], columns: usize) -> String {
+fn redraw_sequence(rows: &[String], columns: usize) -> String {
     // Erase the first row separately. If a single sequence erases the whole screen, tmux first
     // copies the screen to its scrollback.
     let mut codes = format!("{ERASE_ROW}{DOWN}{ERASE_BELOW}{UP}{WRAP_OFF}");
@@ -143,10 +144,10 @@ impl TermLike for Screen {
         state.row.clear();
         state.frame = std::mem::take(&mut state.rows);
         let frame_and_size = (state.frame.clone(), state.size);
-        if !state.has_ended && frame_and_size != state.drawn {
+        if !state.has_ended && frame_and_size != state.last_drawn {
             let (_, columns) = state.size;
             let _ = self.draw(&state.frame, columns.into());
-            state.drawn = frame_and_size;
+            state.last_drawn = frame_and_size;
         }
         Ok(())
     }

@@ -38,11 +38,11 @@ impl Space {
 /// A block of output, as a list of parts from top to bottom.
 #[derive(Debug, Default)]
 pub struct View {
-    parts: Vec<(Rank, Part)>,
+    parts: Vec<(Priority, Part)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rank {
+enum Priority {
     Essential,
     /// Omitted if a live view has too few rows.
     Note,
@@ -70,25 +70,25 @@ enum Part {
 impl View {
     /// Adds a line of short status items, such as `leader n1`. The line wraps only between items.
     pub fn facts(&mut self, facts: impl IntoIterator<Item = impl Into<Cell>>) {
-        self.parts.push((Rank::Essential, Part::facts(facts)));
+        self.parts.push((Priority::Essential, Part::facts(facts)));
     }
 
     /// Adds a sentence after a label such as `hint: `. Commands in backticks wrap only if
     /// unavoidable.
     pub fn text(&mut self, label: &str, text: impl Into<Cell>) {
-        self.parts.push((Rank::Essential, Part::text(label, &text.into())));
+        self.parts.push((Priority::Essential, Part::text(label, &text.into())));
     }
 
     /// Adds a line of short sentences, each with its own style. The line wraps only between
     /// sentences.
     pub fn sentences(&mut self, sentences: impl Into<Vec<Cell>>) {
         let part = Part::Flow { label: String::new(), pieces: sentences.into(), gap: " " };
-        self.parts.push((Rank::Essential, part));
+        self.parts.push((Priority::Essential, part));
     }
 
     /// Adds a line of short status items that may be omitted if the terminal has too few rows.
     pub fn note(&mut self, facts: impl IntoIterator<Item = impl Into<Cell>>) {
-        self.parts.push((Rank::Note, Part::facts(facts)));
+        self.parts.push((Priority::Note, Part::facts(facts)));
     }
 
     pub fn empty_line(&mut self) {
@@ -97,7 +97,7 @@ impl View {
 
     /// Adds a tip that is shown only while the view is being redrawn live.
     pub fn tip(&mut self, label: &str, text: impl Into<Cell>) {
-        self.parts.push((Rank::Tip, Part::text(label, &text.into())));
+        self.parts.push((Priority::Tip, Part::text(label, &text.into())));
     }
 
     /// Adds a table. Columns without a title in `head` are not shown. In a narrow terminal, the
@@ -114,27 +114,27 @@ impl View {
             .map(|title| column(title).expect("an optional column is one of the table's titles"));
         let titles = head.iter().map(|title| Cell::new(*title, Style::Bold)).collect();
         let rows = std::iter::once(titles).chain(rows).collect();
-        self.parts.push((Rank::Essential, Part::Table { rows, optional: optional.collect() }));
+        self.parts.push((Priority::Essential, Part::Table { rows, optional: optional.collect() }));
     }
 
     /// Adds preformatted lines.
     pub fn verbatim(&mut self, text: &str) {
-        self.parts.push((Rank::Essential, Part::Verbatim(text.to_owned())));
+        self.parts.push((Priority::Essential, Part::Verbatim(text.to_owned())));
     }
 
     /// Returns the view's rows. If there are too many, drops tips and notes first, then the last
     /// rows.
     pub(super) fn lay_out(&self, space: Space, color: bool) -> Vec<String> {
-        let mut parts: Vec<(Rank, Vec<String>)> = Vec::new();
-        for (rank, part) in &self.parts {
-            if *rank != Rank::Tip || space.is_live() {
-                parts.push((*rank, part.lay_out(space, color)));
+        let mut parts: Vec<(Priority, Vec<String>)> = Vec::new();
+        for (priority, part) in &self.parts {
+            if *priority != Priority::Tip || space.is_live() {
+                parts.push((*priority, part.lay_out(space, color)));
             }
         }
         let rows_max = space.rows.unwrap_or(usize::MAX);
         while parts.iter().map(|(_, rows)| rows.len()).sum::<usize>() > rows_max
             && let Some(last_optional) =
-                parts.iter().rposition(|(rank, _)| *rank != Rank::Essential)
+                parts.iter().rposition(|(priority, _)| *priority != Priority::Essential)
         {
             parts.remove(last_optional);
         }
@@ -154,7 +154,7 @@ impl Part {
     }
 
     fn text(label: &str, text: &Cell) -> Part {
-        let pieces = words(&text.text).into_iter().map(|word| Cell::new(word, text.style));
+        let pieces = split_words(&text.text).into_iter().map(|word| Cell::new(word, text.style));
         Part::Flow { label: Cell::from(label).text, pieces: pieces.collect(), gap: " " }
     }
 
@@ -168,7 +168,7 @@ impl Part {
 }
 
 /// Splits a sentence at spaces, except within a `command` or a number such as 12 345.
-fn words(text: &str) -> Vec<String> {
+fn split_words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let mut is_in_command = false;
     let is_digit = |c: char| c.is_ascii_digit();
@@ -199,7 +199,7 @@ pub(super) fn wrap(line: &str, columns: usize) -> String {
     let margin = &line[..line.len() - text.len()];
     let indent = (margin.len() + WRAP_INDENT).min(columns / 2);
     let (mut wrapped, mut row_width) = (margin.to_owned(), margin.len());
-    for (index, word) in words(text).iter().enumerate() {
+    for (index, word) in split_words(text).iter().enumerate() {
         let width = measure_text_width(word);
         if index > 0 && row_width + 1 + width > columns {
             wrapped += &format!("\n{:indent$}", "");

@@ -8,7 +8,7 @@ use api::status::NodeStatus;
 /// Checks that each ballot had at most one leader, and that the ballot contains that leader's ID.
 /// `outputs` holds each node's complete log output. Returns the number of ballots that had a
 /// leader.
-pub fn ballots_led(outputs: &BTreeMap<u32, String>) -> Result<usize, String> {
+pub fn check_ballot_leaders(outputs: &BTreeMap<u32, String>) -> Result<usize, String> {
     let mut led_ballots = BTreeSet::new();
     for (id, text) in outputs {
         for ballot in won_ballots(text) {
@@ -89,7 +89,7 @@ mod tests {
     fn ballot_won_twice_is_detected() {
         let check = |texts: &[(u32, &str)]| {
             let lines = texts.iter().map(|(id, text)| (*id, (*text).to_owned()));
-            ballots_led(&lines.collect())
+            check_ballot_leaders(&lines.collect())
         };
         let line = |ballot: &str| format!("INFO node: this node leads ballot={ballot} adopted=0\n");
         let (one, two) = (line("0.1.1"), line("0.2.2"));

@@ -77,34 +77,34 @@ impl Fault {
 #[derive(Clone, Debug)]
 pub struct Deck {
     all: &'static [Fault],
-    left: Vec<Fault>,
+    remaining: Vec<Fault>,
 }
 
 impl Deck {
     pub fn new(all: &'static [Fault]) -> Deck {
         assert!(!all.is_empty(), "a deck needs at least one fault");
-        Deck { all, left: Vec::new() }
+        Deck { all, remaining: Vec::new() }
     }
 
     pub fn draw(&mut self, rng: &mut SmallRng) -> Fault {
-        if self.left.is_empty() {
-            self.left = self.all.to_vec();
-            self.left.shuffle(rng);
+        if self.remaining.is_empty() {
+            self.remaining = self.all.to_vec();
+            self.remaining.shuffle(rng);
         }
-        self.left.pop().expect("the deck was filled")
+        self.remaining.pop().expect("the deck was filled")
     }
 }
 
 /// The network links that are cut. Each entry is one direction: (sender, receiver).
 pub type Links = BTreeSet<(u32, u32)>;
 
-/// Returns both directions of every link between two nodes for which `apart` is true. `apart`
-/// receives the indexes of the two nodes in `nodes`.
-pub fn links(nodes: &[u32], apart: impl Fn(usize, usize) -> bool) -> Links {
+/// Returns both directions of every link between two nodes for which `is_separated` is true.
+/// `is_separated` receives the indexes of the two nodes in `nodes`.
+pub fn links(nodes: &[u32], is_separated: impl Fn(usize, usize) -> bool) -> Links {
     let mut links = Links::new();
     for from in 0..nodes.len() {
         for to in 0..nodes.len() {
-            if from != to && (apart(from, to) || apart(to, from)) {
+            if from != to && (is_separated(from, to) || is_separated(to, from)) {
                 links.insert((nodes[from], nodes[to]));
             }
         }
@@ -114,7 +114,7 @@ pub fn links(nodes: &[u32], apart: impl Fn(usize, usize) -> bool) -> Links {
 
 /// Returns the links that a fault cuts. In `nodes`, the leader comes first, and the others follow
 /// in random order.
-pub fn topology(fault: Fault, nodes: &[u32]) -> Links {
+pub fn partition_links(fault: Fault, nodes: &[u32]) -> Links {
     let count = nodes.len();
     let minority = (count - 1) / 2;
     match fault {
@@ -125,9 +125,9 @@ pub fn topology(fault: Fault, nodes: &[u32]) -> Links {
         // The nodes are split into two halves. With an odd number of nodes, the last one is
         // isolated.
         Fault::Halves => {
-            let part = |place: usize| match place {
-                place if place < count / 2 => 0,
-                place if place < count / 2 * 2 => 1,
+            let part = |index: usize| match index {
+                index if index < count / 2 => 0,
+                index if index < count / 2 * 2 => 1,
                 _ => 2,
             };
             links(nodes, |a, b| part(a) != part(b))

@@ -85,7 +85,7 @@ impl Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let mut sessions = choose(&args)?;
+    let mut sessions = select_sessions(&args)?;
     if cfg!(debug_assertions) {
         prepare(&args, context)?;
     }
@@ -102,13 +102,19 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let versions = servers::versions(sessions.iter().map(|it| it.server), &args, context)?;
     sessions.retain(|session| versions.contains_key(session.server.name));
     workload::speed::allow_many_connections();
-    let doing = format!("measure fsync latency in {} and round-trip time", args.dir.display());
+    let action = format!("measure fsync latency in {} and round-trip time", args.dir.display());
     files::create_writable_dir(&args.dir)?;
-    let floor = floor::measure(&args.dir).map_err(internal(&doing))?;
+    let floor = floor::measure(&args.dir).map_err(internal(&action))?;
     let started = SystemTime::now();
     let results = session::run_all(sessions, &args, context).await?;
-    let report =
-        Report { args: &args, started, floor, versions, tables: tables::of(&results), results };
+    let report = Report {
+        args: &args,
+        started,
+        floor,
+        versions,
+        tables: tables::build_all(&results),
+        results,
+    };
     show(&report, context)
 }
 
@@ -128,7 +134,7 @@ fn prepare(args: &Args, context: &Context) -> Result<()> {
 }
 
 /// Returns the benchmark sessions selected by `--only` and `--servers`.
-fn choose(args: &Args) -> Result<Vec<Session>> {
+fn select_sessions(args: &Args) -> Result<Vec<Session>> {
     let mut sessions = tables::sessions(args.duration, args.rounds);
     for curve in &CURVES {
         sessions.extend(curve.sessions(args.duration));
@@ -136,9 +142,9 @@ fn choose(args: &Args) -> Result<Vec<Session>> {
     let servers = || sessions.iter().map(|session| session.server.name);
     if let Some(unknown) = args.servers.iter().find(|name| servers().all(|it| it != *name)) {
         return Err(Error::usage(format!("unknown server `{unknown}`"))
-            .hint(format!("the servers are {}", listed(servers()))));
+            .hint(format!("the servers are {}", format_names(servers()))));
     }
-    let names = listed(sessions.iter().flat_map(|it| &it.steps).map(|step| step.name));
+    let names = format_names(sessions.iter().flat_map(|it| &it.steps).map(|step| step.name));
     for session in &mut sessions {
         session.steps.retain(|step| args.only.split('|').any(|text| step.name.contains(text)));
     }
@@ -157,7 +163,7 @@ fn choose(args: &Args) -> Result<Vec<Session>> {
     Ok(sessions)
 }
 
-fn listed(names: impl Iterator<Item = &'static str>) -> String {
+fn format_names(names: impl Iterator<Item = &'static str>) -> String {
     format!("`{}`", session::distinct(names).join("`, `"))
 }
 

@@ -48,15 +48,15 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let servers = setup::number("SERVERS", &args.servers, 1..=compose::SERVERS_MAX)?;
-    let clients = setup::number("CLIENTS", &args.clients, 0..=compose::CLIENTS_MAX)?;
+    let servers = setup::parse_make_variable("SERVERS", &args.servers, 1..=compose::SERVERS_MAX)?;
+    let clients = setup::parse_make_variable("CLIENTS", &args.clients, 0..=compose::CLIENTS_MAX)?;
     setup::check_base_port(args.base_port, servers)?;
     setup::warn_about_size(servers, &context.ui);
-    setup::behaviour(&args.config)?;
+    setup::load_preset(&args.config)?;
     let config = config_name(&args.config)?;
     let node = args.binary.path()?;
-    let dev = std::env::current_exe().map_err(internal("find the xtask executable"))?;
-    let digests = portable::check(&node)? + &portable::check(&dev)?;
+    let xtask = std::env::current_exe().map_err(internal("find the xtask executable"))?;
+    let digests = portable::check(&node)? + &portable::check(&xtask)?;
     warn_about_ports_in_use(args.base_port, servers, context);
     let project = compose::Project {
         servers,
@@ -72,7 +72,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     create_writable_dir(&out)?;
     keep_packets_local(&project.subnet(), context);
     write_nodes(&inventory, &out, &node)?;
-    write_image(&out, &node, &dev)?;
+    write_image(&out, &node, &xtask)?;
     write_atomically(&out.join("inventory.toml"), &inventory.text)?;
     write_atomically(&out.join("docker-compose.yml"), compose::project(&project))?;
     let out = args.out.display();
@@ -104,9 +104,9 @@ fn warn_about_ports_in_use(base_port: u16, servers: u32, context: &Context) {
     let ports = (0..servers as u16).flat_map(|nth| [0, 2].map(|port| base_port + 10 * nth + port));
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_foreign = |address: &SocketAddr| {
-        ports::holder(*address).is_none_or(|(binary, _)| binary != "docker-proxy")
+        ports::listening_process(*address).is_none_or(|(binary, _)| binary != "docker-proxy")
     };
-    for port in ports::taken(&addresses.filter(is_foreign).collect::<Vec<_>>()) {
+    for port in ports::describe_conflicts(&addresses.filter(is_foreign).collect::<Vec<_>>()) {
         context.ui.warn(format!(
             "{port}; choose other ports for the containers with `--base-port` (with `make`: \
              BASE_PORT)"
@@ -151,16 +151,16 @@ fn write_nodes(inventory: &Inventory, out: &Path, binary: &Path) -> Result<()> {
     Ok(())
 }
 
-fn write_image(out: &Path, node: &Path, dev: &Path) -> Result<()> {
+fn write_image(out: &Path, node: &Path, xtask: &Path) -> Result<()> {
     let image = out.join("image");
     fs::create_dir_all(&image).map_err(file_error("create", &image))?;
     write_atomically(&image.join("Dockerfile"), compose::DOCKERFILE)?;
-    for (binary, name) in [(node, "paxos-node"), (dev, "xtask")] {
+    for (binary, name) in [(node, "paxos-node"), (xtask, "xtask")] {
         let target = image.join(name);
-        let part =
+        let temp_file =
             local_file::create_temp_for(&target, 0o700).map_err(file_error("write", &target))?;
-        fs::copy(binary, part.path()).map_err(file_error("copy", binary))?;
-        local_file::persist(part, &target).map_err(file_error("write", &target))?;
+        fs::copy(binary, temp_file.path()).map_err(file_error("copy", binary))?;
+        local_file::persist(temp_file, &target).map_err(file_error("write", &target))?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ::bench::greedy::{Greedy, KINDS, Measurement};
 use ::bench::groups::confine;
-use api::format::grouped;
+use api::format::group_digits;
 use monitoring::metrics::{LOOP_CPU_TIME_MAX, TICK_DELAY_MAX};
 use serde_json::{Value, json};
 
@@ -162,17 +162,17 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
         leader_address = args.gateway_address().to_string();
     }
     let duration = args.duration;
-    let before = rounds(&cluster).await;
+    let before = highest_ballot_round(&cluster).await;
     let measure = move || ::bench::greedy::measure(greedy, &leader_address, &follower, duration);
     let measured = tokio::task::spawn_blocking(measure).await;
     let measured = measured.expect("measurements do not panic");
     let measured = measured.map_err(|error| {
         let name = greedy.name;
-        let doing = format!("cannot measure a normal client while greedy clients run ({name})");
-        Error::new(Kind::Unavailable, doing).because(error)
+        let message = format!("cannot measure a normal client while greedy clients run ({name})");
+        Error::new(Kind::Unavailable, message).because(error)
     })?;
     // Each election increments the ballot round, so the difference is the number of elections.
-    let elections = rounds(&cluster).await.saturating_sub(before);
+    let elections = highest_ballot_round(&cluster).await.saturating_sub(before);
     let gateway_mib = gateway.map(|process| peak_bytes(process.0.id()) >> 20);
     let mut outcome =
         Outcome { measured, late_ms: 0.0, idle_late_ms: 0.0, work_ms: 0.0, elections, gateway_mib };
@@ -192,12 +192,12 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
 fn start_idle_thread() -> impl FnOnce() -> Duration {
     let (running, stopped) = channel::<()>();
     let thread = std::thread::spawn(move || {
-        let (mut latest, mut slept) = (Duration::ZERO, Instant::now());
+        let (mut longest_delay, mut sleep_start) = (Duration::ZERO, Instant::now());
         while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-            latest = latest.max(slept.elapsed().saturating_sub(TICK));
-            slept = Instant::now();
+            longest_delay = longest_delay.max(sleep_start.elapsed().saturating_sub(TICK));
+            sleep_start = Instant::now();
         }
-        latest
+        longest_delay
     });
     move || {
         drop(running);
@@ -227,7 +227,7 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
     let style = |is_bad| if is_bad { Style::Bad } else { Style::Plain };
     let row = vec![
         greedy.name.into(),
-        grouped(*requests).into(),
+        group_digits(*requests).into(),
         format!("{p50:.2}").into(),
         format!("{p99:.2}").into(),
         format!("{max:.2}").into(),
@@ -236,12 +236,12 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
         format!("{idle_late_ms:.1}").into(),
         format!("{work_ms:.1}").into(),
         Cell::new(elections.to_string(), style(elections > 0)),
-        gateway_mib.map_or("-".to_owned(), grouped).into(),
+        gateway_mib.map_or("-".to_owned(), group_digits).into(),
     ];
     (json, row)
 }
 
-async fn rounds(cluster: &LocalCluster) -> u64 {
+async fn highest_ballot_round(cluster: &LocalCluster) -> u64 {
     let statuses = cluster.statuses().await;
     statuses.iter().flatten().map(|status| status.ballot.round).max().unwrap_or(0)
 }

@@ -51,12 +51,12 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
             ::lab::requirements().map_err(from_lab_error)?;
             create_writable_dir(&location.dir)?;
             let settings = LabSettings { name: location.name, dir: location.dir, hosts, systemd };
-            let lab = blocking(move || Lab::up(&settings)).await?;
-            show_up(&lab, context)?;
+            let lab = run_blocking(move || Lab::up(&settings)).await?;
+            print_lab(&lab, context)?;
         }
         Action::Down { location } => {
             let name = location.name.clone();
-            let removed = blocking(move || Lab::down(&location.dir, &location.name)).await?;
+            let removed = run_blocking(move || Lab::down(&location.dir, &location.name)).await?;
             if context.print_json(json!({ "removed": removed })) {
                 return Ok(());
             }
@@ -71,12 +71,12 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
                 ));
             }
         }
-        Action::List => list(&blocking(Lab::list).await?, context),
+        Action::List => list(&run_blocking(Lab::list).await?, context),
     }
     Ok(())
 }
 
-fn show_up(lab: &Lab, context: &Context) -> Result<()> {
+fn print_lab(lab: &Lab, context: &Context) -> Result<()> {
     let (name, inventory, ssh_config) =
         (lab.name(), display_path(lab.inventory()), display_path(lab.ssh_config()));
     let (mut hosts, mut rows) = (Vec::new(), Vec::new());
@@ -102,7 +102,7 @@ fn show_up(lab: &Lab, context: &Context) -> Result<()> {
 }
 
 fn list(labs: &[Summary], context: &Context) {
-    if labs.is_empty() && !context.json() {
+    if labs.is_empty() && !context.is_json() {
         context.ui.say("there is no lab on this machine");
         return;
     }
@@ -116,7 +116,7 @@ fn list(labs: &[Summary], context: &Context) {
 }
 
 /// Runs `work` on a separate thread, because it would block the async runtime.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, LabError> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work)

@@ -47,16 +47,16 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Ok(());
     }
     // The most frequent error is the likeliest reason that no request succeeded.
-    let word = counts.error_codes.into_iter().max_by_key(|(_, count)| *count);
-    let word = word.map_or_else(String::new, |(word, _)| word);
+    let error_code = counts.error_codes.into_iter().max_by_key(|(_, count)| *count);
+    let error_code = error_code.map_or_else(String::new, |(error_code, _)| error_code);
     let unavailable = |cause: &str| {
         Error::new(Kind::Unavailable, "the cluster did not execute any request")
             .because(cause)
             .hint("`paxosctl status` shows the state of the cluster")
     };
-    Err(match word.as_str() {
+    Err(match error_code.as_str() {
         "AUTH" => command_rejected("AUTH", "WRONGPASS the user or the password is wrong"),
-        "NOAUTH" | "NOPERM" => command_rejected("GET", &word),
+        "NOAUTH" | "NOPERM" => command_rejected("GET", &error_code),
         "CONNECT" => unavailable("cannot connect to any node"),
         _ => unavailable("every request failed"),
     })

@@ -153,18 +153,18 @@ impl Suite {
         match self {
             Suite::Test { names, suite } => {
                 install(&["full"])?;
-                run(option(&mut listing_skips()?, "--suite", suite).args(names))
+                run(add_optional_arg(&mut tests_with_skip_report()?, "--suite", suite).args(names))
             }
             Suite::Sim { seeds, from, release } => sim(seeds, from, release),
             Suite::Model { states, only } => {
                 let mut tests = script("tests");
                 tests.args(["--watch", "models::", "order::model"]).env("STATES", states);
-                run(variable(&mut tests, "ONLY", only))
+                run(add_optional_env(&mut tests, "ONLY", only))
             }
             Suite::Mutants => run(&mut script("mutants")),
             Suite::Nemesis { seconds, seed, broken } => {
                 let mut nemesis = with_release_binaries("nemesis")?;
-                run(variable(&mut nemesis, "NEMESIS_SEED", seed)
+                run(add_optional_env(&mut nemesis, "NEMESIS_SEED", seed)
                     .arg(seconds.to_string())
                     .args(broken))
             }
@@ -179,22 +179,22 @@ impl Suite {
                 let server = if redis { "redis".into() } else { compile_release()? };
                 let mut compat = script("compat");
                 compat.arg(server).arg(base_port.to_string()).args(groups);
-                run(variable(&mut compat, "COMPAT_GATEWAY", gateway.then_some(1)))
+                run(add_optional_env(&mut compat, "COMPAT_GATEWAY", gateway.then_some(1)))
             }
             Suite::Failover { names, check, strict, faults, idle } => {
                 let mut failover = script("failover");
                 failover.arg(compile_release()?);
                 failover.args(check.then_some("--check")).args(strict.then_some("--strict"));
-                option(&mut failover, "--faults", faults);
-                run(option(&mut failover, "--idle", idle).args(names))
+                add_optional_arg(&mut failover, "--faults", faults);
+                run(add_optional_arg(&mut failover, "--idle", idle).args(names))
             }
             Suite::Migrate { names, jobs, keys, base_port } => {
                 let mut migration = script("migrate");
-                option(migration.arg(compile_release()?), "--jobs", jobs);
-                option(&mut migration, "--keys", keys);
-                run(option(&mut migration, "--base-port", base_port).args(names))
+                add_optional_arg(migration.arg(compile_release()?), "--jobs", jobs);
+                add_optional_arg(&mut migration, "--keys", keys);
+                run(add_optional_arg(&mut migration, "--base-port", base_port).args(names))
             }
-            Suite::Measures { keys, rounds } => measures(keys, rounds),
+            Suite::Measures { keys, rounds } => run_measurements(keys, rounds),
             Suite::TestDist(architectures) => test_dist(&architectures),
             Suite::TestFresh { parts, architectures } => test_fresh(parts, &architectures),
             Suite::TestArm { node } => {
@@ -215,13 +215,13 @@ fn with_release_binaries(name: &str) -> Result<Command> {
 
 /// Returns a command that runs the `tests` script with release binaries and then lists the skipped
 /// tests.
-fn listing_skips() -> Result<Command> {
+fn tests_with_skip_report() -> Result<Command> {
     let mut skips = workspace::command(workspace::root().join(".ci/skips"));
     skips.arg(script("tests").get_program()).env("PAXOS_PROGRAMS", compile_release()?);
     Ok(skips)
 }
 
-fn option<'a>(
+fn add_optional_arg<'a>(
     command: &'a mut Command,
     name: &str,
     value: Option<impl ToString>,
@@ -229,7 +229,7 @@ fn option<'a>(
     command.args(value.into_iter().flat_map(|value| [name.to_owned(), value.to_string()]))
 }
 
-fn variable<'a>(
+fn add_optional_env<'a>(
     command: &'a mut Command,
     name: &str,
     value: Option<impl ToString>,
@@ -245,11 +245,11 @@ fn sim(seeds: u64, from: Option<u64>, is_release: bool) -> Result<()> {
         cargo.env("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true");
     }
     cargo.args(["--", "--include-ignored", "--nocapture", "seeds", "pitfall_21"]);
-    run(variable(&mut cargo, "FROM", from))
+    run(add_optional_env(&mut cargo, "FROM", from))
 }
 
 /// Runs the measurements sequentially, because each needs the whole machine.
-fn measures(keys: u32, rounds: u32) -> Result<()> {
+fn run_measurements(keys: u32, rounds: u32) -> Result<()> {
     let mut tests = with_release_binaries("tests")?;
     tests.env("STRICT", "1").env("KEYS", keys.to_string()).env("ROUNDS", (2 * rounds).to_string());
     for name in ["FAILOVER_KILLS", "FAILOVER_DROPS", "HANDOVERS"] {
@@ -270,7 +270,7 @@ fn test_dist(architectures: &dist::Architectures) -> Result<()> {
         install(&["emulate", arch])?;
     }
     let binaries = dist::compile(architectures)?;
-    run(listing_skips()?.arg("scenarios::packages::").env("PAXOS_DIST_BIN", &binaries))?;
+    run(tests_with_skip_report()?.arg("scenarios::packages::").env("PAXOS_DIST_BIN", &binaries))?;
     let node = binaries.join(std::env::consts::ARCH).join("paxos-node");
     run(with_release_binaries("nemesis")?.env("NEMESIS_NODE", node))
 }

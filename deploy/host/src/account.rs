@@ -11,7 +11,7 @@ use rustix::thread::{
 
 use crate::failure::{Context, Result, fail};
 use crate::files::read_system_file;
-use crate::process::{self, tool};
+use crate::process::{self, run_tool};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Account {
@@ -53,7 +53,7 @@ impl Account {
         };
         let find_in = |table: String| table.lines().filter_map(Account::parse).find(matches);
         let output_of =
-            |program, arguments: [&str; 2]| tool(process::command(program).args(arguments), "");
+            |program, arguments: [&str; 2]| run_tool(process::command(program).args(arguments), "");
         let mut account = find_in(read_system_file("/etc/passwd"))
             .or_else(|| find_in(output_of("getent", ["passwd", name_or_uid]).ok()?))?;
         if account.uid != current_uid() {
@@ -78,10 +78,10 @@ impl Account {
     }
 
     /// Returns the account with this name, creating it if necessary. A new account gets a shell and
-    /// a home directory only if `logs_in` is set.
-    pub(crate) fn create(name: &str, logs_in: bool) -> Result<Account> {
+    /// a home directory only if `allows_login` is set.
+    pub(crate) fn create(name: &str, allows_login: bool) -> Result<Account> {
         if Account::find(name).is_none() {
-            let (home, shell) = match logs_in {
+            let (home, shell) = match allows_login {
                 true => (format!("/home/{name}"), "/bin/sh"),
                 false => ("/".to_owned(), "/bin/false"),
             };
@@ -89,16 +89,16 @@ impl Account {
             if process::is_installed("useradd") {
                 // Without PAM, sshd rejects an account whose password is the default `!`.
                 add.args(["--system", "--user-group", "--password", "*", "--home-dir", &home]);
-                add.arg(if logs_in { "--create-home" } else { "--no-create-home" });
+                add.arg(if allows_login { "--create-home" } else { "--no-create-home" });
                 add.args(["--shell", shell]);
             } else {
                 // Fall back to the BusyBox tools. The group may already exist.
-                let _ = tool(process::command("addgroup").args(["-S", name]), "");
+                let _ = run_tool(process::command("addgroup").args(["-S", name]), "");
                 add = process::command("adduser");
                 add.args(["-S", "-D", "-G", name, "-h", &home, "-s", shell]);
-                add.args((!logs_in).then_some("-H"));
+                add.args((!allows_login).then_some("-H"));
             }
-            tool(add.arg(name), "")?;
+            run_tool(add.arg(name), "")?;
         }
         match Account::find(name) {
             Some(account) if account.uid != 0 => Ok(account),
@@ -157,7 +157,7 @@ impl Account {
     }
 
     /// Runs a system tool as this account and returns its stdout.
-    pub(crate) fn tool(&self, args: &[&str], input: &str) -> Result<String> {
-        self.run(|| tool(self.command(args[0]).args(&args[1..]), input))
+    pub(crate) fn run_tool(&self, args: &[&str], input: &str) -> Result<String> {
+        self.run(|| run_tool(self.command(args[0]).args(&args[1..]), input))
     }
 }

@@ -181,7 +181,7 @@ impl Agent {
                 // An unconfirmed gateway may be serving clients without problems, so drain it
                 // instead of terminating it.
                 let has_predecessor = self.old_processes.predecessor.is_some();
-                self.undo(&why, if has_predecessor { Node::drain } else { Node::terminate });
+                self.roll_back(&why, if has_predecessor { Node::drain } else { Node::terminate });
             }
             _ => {}
         }
@@ -242,14 +242,14 @@ impl Agent {
                     ));
                 }
                 let pid = child.id().expect("the child has just started");
-                let began = Instant::now();
+                let started_at = Instant::now();
                 let _backups = BackupJobs::start(&self.deploy, &deployment, self.output());
                 self.node = Some(Node {
                     child,
                     pid,
                     deployment,
                     is_gateway,
-                    began,
+                    started_at,
                     unconfirmed,
                     kill_at: None,
                     _backups,
@@ -349,7 +349,7 @@ impl Agent {
         };
         self.start_at = Instant::now();
         // A node that has run this long is not in a crash loop.
-        if node.began.elapsed() > RESTART_DELAY_MAX {
+        if node.started_at.elapsed() > RESTART_DELAY_MAX {
             self.restart_delay = RESTART_DELAY_MIN;
         }
         match (node.unconfirmed, status.code()) {
@@ -397,12 +397,12 @@ impl Agent {
     }
 
     /// Rolls back the running unconfirmed deployment, so that the last confirmed deployment runs
-    /// next. Calls `dismiss` to drain or terminate the unconfirmed process.
-    fn undo(&mut self, why: &str, dismiss: fn(&mut Node)) {
+    /// next. Calls `stop_process` to drain or terminate the unconfirmed process.
+    fn roll_back(&mut self, why: &str, stop_process: fn(&mut Node)) {
         if let Some(node) = &mut self.node
             && let Some(timed) = node.unconfirmed.take()
         {
-            dismiss(node);
+            stop_process(node);
             self.fail_deployment(timed, why);
         }
     }
@@ -410,7 +410,7 @@ impl Agent {
     /// Handles SIGTERM or SIGHUP by stopping the node gracefully. The node is then restarted,
     /// unless the host is shutting down.
     fn on_signal(&mut self, name: &str) {
-        self.undo(&format!("the agent received {name}"), Node::terminate);
+        self.roll_back(&format!("the agent received {name}"), Node::terminate);
         self.stop_children();
         // If the agent runs as a systemd unit, there is no need to check for a shutdown: systemd
         // stops the unit with SIGINT instead.
@@ -503,7 +503,10 @@ impl Agent {
             AgentRequest::Undo(unconfirmed) => {
                 let running = self.node.as_ref().and_then(|node| node.unconfirmed.as_ref());
                 if running.is_some_and(|timed| timed.unconfirmed == *unconfirmed) {
-                    self.undo("the process was not healthy after its restart", Node::terminate);
+                    self.roll_back(
+                        "the process was not healthy after its restart",
+                        Node::terminate,
+                    );
                 }
             }
             AgentRequest::Stop => self.stop(),
@@ -513,10 +516,10 @@ impl Agent {
     fn report(&self) -> Report {
         // If no current process is running, report an old one that is still stopping, because the
         // next start has to wait for it to exit.
-        let ending = self.old_processes.all().find(|node| node.kill_at.is_some());
+        let stopping = self.old_processes.all().find(|node| node.kill_at.is_some());
         let awaited_dir = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
         Report {
-            node: self.node.as_ref().or(ending).map(Node::describe),
+            node: self.node.as_ref().or(stopping).map(Node::describe),
             old_processes: self.old_processes.all().map(Node::describe).collect(),
             can_start_alongside: self.runs_gateway(),
             failed: self.failed.clone(),
@@ -530,9 +533,9 @@ impl Agent {
 fn is_shutting_down() -> bool {
     // During a shutdown, systemd may not respond at all, so treat a timeout as a shutdown too.
     let is_up = |reply: Output| ["starting", "running", "degraded"].contains(&reply.stdout.trim());
-    let mut ask = process::command("systemctl");
-    ask.arg("is-system-running");
-    process::has_systemd() && !process::run(&mut ask, "", REQUEST_TIMEOUT).is_ok_and(is_up)
+    let mut systemctl = process::command("systemctl");
+    systemctl.arg("is-system-running");
+    process::has_systemd() && !process::run(&mut systemctl, "", REQUEST_TIMEOUT).is_ok_and(is_up)
 }
 
 /// Waits for the node to exit. Never completes if no node is running.

@@ -26,7 +26,8 @@ pub(crate) fn best_available(site: &Site, allows_systemd: bool, forbids_cron: bo
         if site.is_root() {
             return Boot::System;
         }
-        if lingers(site) && systemctl(site, Boot::User, &["show-environment"]).is_ok() {
+        if is_lingering_enabled(site) && systemctl(site, Boot::User, &["show-environment"]).is_ok()
+        {
             return Boot::User;
         }
     }
@@ -50,27 +51,27 @@ pub(crate) fn may_have_crontab(site: &Site) -> bool {
     // `crontab -l` uses the same exit code for a missing crontab and for denied access, so check
     // its output.
     let is_denied = |output: String| CRONTAB_DENIALS.iter().any(|words| output.contains(words));
-    !node.tool(&["crontab", "-l"], "").is_err_and(|failure| is_denied(failure.to_string()))
+    !node.run_tool(&["crontab", "-l"], "").is_err_and(|failure| is_denied(failure.to_string()))
 }
 
 /// Returns whether cron allows the node's account, given the contents of `cron.allow` and
 /// `cron.deny` (if they exist).
 fn cron_lists_allow_node(allow: Option<String>, deny: Option<String>) -> bool {
-    let names_node = |list: String| list.lines().any(|line| line.trim() == NODE_ACCOUNT);
+    let lists_node = |list: String| list.lines().any(|line| line.trim() == NODE_ACCOUNT);
     match allow {
-        Some(allow) => names_node(allow),
-        None => !deny.is_some_and(names_node),
+        Some(allow) => lists_node(allow),
+        None => !deny.is_some_and(lists_node),
     }
 }
 
 /// Returns whether lingering is enabled, so that the account's `systemd --user` runs without a
 /// login.
-pub(crate) fn lingers(site: &Site) -> bool {
+pub(crate) fn is_lingering_enabled(site: &Site) -> bool {
     Path::new("/var/lib/systemd/linger").join(&site.owner.name).exists()
 }
 
 /// Returns whether systemd can enforce `memory_max`. This requires the `memory` cgroup controller.
-pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
+pub(crate) fn can_limit_memory(site: &Site, boot: Boot) -> bool {
     let has_memory = |group: &str| {
         let controllers = read_system_file(format!("/sys/fs/cgroup/{group}/cgroup.controllers"));
         controllers.split_whitespace().any(|name| name == "memory")
@@ -84,7 +85,7 @@ pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
 }
 
 /// Returns the symlink that makes systemd start the unit at boot. `None` without systemd.
-pub(crate) fn wants_symlink(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
+pub(crate) fn wants_symlink_path(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
     let directory = match boot {
         Boot::System => "multi-user.target.wants",
         Boot::User => "default.target.wants",
@@ -95,7 +96,7 @@ pub(crate) fn wants_symlink(site: &Site, setup: &Setup, boot: Boot) -> Option<Pa
 
 /// Returns whether the systemd unit or crontab line is unchanged since [`enable`] wrote it.
 pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) -> bool {
-    match wants_symlink(site, &installation.setup, boot) {
+    match wants_symlink_path(site, &installation.setup, boot) {
         Some(symlink) => symlink.is_file() && read_system_file(symlink) == installation.unit,
         None => boot == Boot::None || crontab(site).lines().any(|line| line == cron_line(site)),
     }
@@ -120,7 +121,7 @@ pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Re
 /// Removes every unit and crontab line that starts this agent, except `kept`. Searches for them
 /// instead of relying on `state.json`, which may be lost. A running agent is not affected.
 pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
-    if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&watch_command(site)) {
+    if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&agent_command(site)) {
         replace_cron_line(site, None)?;
     }
     let boot = systemd_instance(site);
@@ -144,7 +145,7 @@ pub(crate) fn has_entry(site: &Site) -> bool {
 /// Returns the names of the systemd units that start this agent.
 fn own_units(site: &Site) -> Vec<String> {
     let units = units_dir(site, systemd_instance(site));
-    let own_line = format!("ExecStart={}", watch_command(site));
+    let own_line = format!("ExecStart={}", agent_command(site));
     let is_own = |text: String| text.lines().any(|line| line == own_line);
     let mut names = units.list("").unwrap_or_default();
     names.retain(|name| {
@@ -186,7 +187,7 @@ pub(crate) fn launch_unconfirmed(
     let command =
         format!("{deploy_dir}/{} watch {deploy_dir} {deployment_id}", unconfirmed.binary_file());
     let temporary_unit =
-        unconfirmed.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
+        unconfirmed.unit.replace(&agent_command(site), &command) + "\n[Service]\nRestart=no\n";
     let units = temporary_units_dir(site);
     units.create("", 0o755)?;
     units.write(&unconfirmed.setup.unit, Readers::All, &temporary_unit)?;
@@ -235,7 +236,7 @@ fn spawn_agent(site: &Site, binary: &str, deployment_id: Option<&str>) -> Result
 
 fn systemctl(site: &Site, boot: Boot, arguments: &[&str]) -> Result<String> {
     let scope = if boot == Boot::User { "--user" } else { "--system" };
-    site.owner.tool(&[&["systemctl", scope], arguments].concat(), "")
+    site.owner.run_tool(&[&["systemctl", scope], arguments].concat(), "")
 }
 
 fn units_dir(site: &Site, boot: Boot) -> Dir {
@@ -245,18 +246,18 @@ fn units_dir(site: &Site, boot: Boot) -> Dir {
     }
 }
 
-fn watch_command(site: &Site) -> String {
+fn agent_command(site: &Site) -> String {
     format!("{0}/{1} watch {0}", site.deploy.path.display(), layout::BINARY)
 }
 
 fn cron_line(site: &Site) -> String {
-    format!("@reboot {} >/dev/null 2>&1", watch_command(site))
+    format!("@reboot {} >/dev/null 2>&1", agent_command(site))
 }
 
 /// Returns the node account's crontab, or an empty string if it has none (in which case
 /// `crontab -l` fails).
 fn crontab(site: &Site) -> String {
-    site.account().and_then(|node| node.tool(&["crontab", "-l"], "")).unwrap_or_default()
+    site.account().and_then(|node| node.run_tool(&["crontab", "-l"], "")).unwrap_or_default()
 }
 
 /// Removes this agent's lines from the crontab and appends `new_line`.
@@ -266,10 +267,10 @@ fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
     // crontab concurrently. They take the same lock.
     let home = node.run(|| Ok(File::open(&node.home).or_else(|_| File::open("/")).ok()))?;
     let _ = home.as_ref().map(File::lock);
-    let (table, own_command) = (crontab(site), format!(" {} ", watch_command(site)));
+    let (table, own_command) = (crontab(site), format!(" {} ", agent_command(site)));
     let others = table.lines().filter(|line| !line.contains(&own_command)).map(str::to_owned);
     let lines = others.chain(new_line);
-    node.tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
+    node.run_tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
 }
 
 /// Renders the systemd unit that runs the agent.

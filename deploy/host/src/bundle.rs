@@ -100,7 +100,7 @@ pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
     };
     let mut item = Output { status: 1, ..Output::default() };
     for source in *sources {
-        match read_part(site, *source) {
+        match read_source(site, *source) {
             Ok(part) => {
                 item.status = item.status.min(part.status);
                 item.stdout += &part.stdout;
@@ -116,12 +116,14 @@ pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
 }
 
 /// Returns the command output or file contents that `source` refers to.
-fn read_part(site: &Site, source: Source) -> Result<Output> {
+fn read_source(site: &Site, source: Source) -> Result<Output> {
     let (deploy, data) = (&site.deploy, &site.data);
-    let read_deploy =
-        |name: &str| deploy.read_tail(name, ITEM_BYTES_MAX).cannot(deploy.doing("read", name));
-    let read_data =
-        |name: &str| data.read_tail(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
+    let read_deploy = |name: &str| {
+        deploy.read_tail(name, ITEM_BYTES_MAX).cannot(deploy.describe_action("read", name))
+    };
+    let read_data = |name: &str| {
+        data.read_tail(name, ITEM_BYTES_MAX).cannot(data.describe_action("read", name))
+    };
     let stdout = match source {
         Node(words) => {
             return node::run_binary(site, &Vec::from_iter(words.split(' ')), COMMAND_TIMEOUT);
@@ -137,14 +139,14 @@ fn read_part(site: &Site, source: Source) -> Result<Output> {
         Tool(words) => return run_tool(site, words),
         Deploy(name) => read_deploy(name)?,
         Data(name) => site.as_node(|| read_data(name))?,
-        Process(name) => match node::running(site)? {
+        Process(name) => match node::running_process(site)? {
             Some(node) => {
                 site.as_node(|| Ok(read_system_file(format!("/proc/{}/{name}", node.pid))))?
             }
             None => return fail("paxos-node is not running on this host"),
         },
         System(path) => read_system_file(path),
-        Settings => match node::running(site)? {
+        Settings => match node::running_process(site)? {
             Some(node) => read_deploy(&layout::settings(&node.deployment.settings))?,
             None => read_deploy(&layout::settings(&State::read(deploy)?.deployment()?.settings))?,
         },

@@ -44,12 +44,12 @@ pub(crate) fn inspect(site: &Site, readers: &IdentityReaders<'_>) -> Result<Data
         return Ok(directory);
     }
     site.as_node(|| {
-        let data_dir_of_settings = readers.settings.as_deref().and_then(data_dir_in);
+        let configured_data_dir = readers.settings.as_deref().and_then(data_dir_in);
         let has_data = |path: &String| Dir::at(Path::new(path)).has(IDENTITY);
-        directory.left_in =
-            data_dir_of_settings.filter(|path| Path::new(path) != site.data.path).filter(has_data);
+        directory.previous_data_dir =
+            configured_data_dir.filter(|path| Path::new(path) != site.data.path).filter(has_data);
         match site.data.list("") {
-            Ok(names) => describe(site, readers, &names, &mut directory),
+            Ok(names) => describe_contents(site, readers, &names, &mut directory),
             // The node's account may be unable to enter a parent of the data directory. Root has
             // already checked that the directory is blank, so this is not an error.
             Err(_) if is_blank && site.is_root() => {}
@@ -67,7 +67,7 @@ pub(crate) fn inspect(site: &Site, readers: &IdentityReaders<'_>) -> Result<Data
 
 /// Fills in `directory` with the backups, old data and node identity found among the data
 /// directory's entries (`names`).
-fn describe(
+fn describe_contents(
     site: &Site,
     readers: &IdentityReaders<'_>,
     names: &[String],
@@ -81,7 +81,7 @@ fn describe(
     directory.backup = backups.max_by_key(|name| layout::is_restore_file(name)).cloned();
     directory.missing_backup = first_line(UNFINISHED_BACKUP);
     directory.has_tombstone = data.has(TOMBSTONE);
-    for name in old_data(data, names) {
+    for name in old_data_dirs(data, names) {
         directory.old_data.push(data.path.join(name).display().to_string());
         directory.replaced_by.extend(first_line(&format!("{name}/{}", layout::REPLACED_BY)));
     }
@@ -93,10 +93,10 @@ fn describe(
         return;
     }
     directory.content = query_identity(site, readers).unwrap_or_else(|| {
-        let is_of_this_cluster = |identity: &Identity| {
+        let belongs_to_cluster = |identity: &Identity| {
             readers.settings.as_ref().is_none_or(|text| text.contains(&identity.cluster_uuid))
         };
-        match read_identity(data).filter(is_of_this_cluster) {
+        match read_identity(data).filter(belongs_to_cluster) {
             Some(identity) => Data::Identity(identity),
             None if !data.has(IDENTITY) => Data::Unidentified { files },
             None => Data::Unavailable {
@@ -112,15 +112,15 @@ fn describe(
 /// Returns the subdirectories that hold previous nodes' data. A `replaced-XXXXXX` directory counts
 /// only if it contains a node identity, because `paxosctl up` also suggests such names to operators
 /// for moving unrelated files out of the way.
-fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
+fn old_data_dirs<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     let is_old = |name: &&String| {
         let Some(suffix) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
-        let is_named_by_time = suffix.len() == "20260102T030405Z".len()
+        let has_timestamp_name = suffix.len() == "20260102T030405Z".len()
             && suffix.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
         let is_made_by_operator =
             suffix.len() == "XXXXXX".len() && data.has(&format!("{name}/{IDENTITY}"));
         data.join(name).symlink_metadata().is_ok_and(|found| found.is_dir())
-            && (is_named_by_time || is_made_by_operator || *name == RECOVERY)
+            && (has_timestamp_name || is_made_by_operator || *name == RECOVERY)
     };
     names.iter().filter(is_old).collect()
 }
@@ -178,7 +178,7 @@ pub(crate) fn diagnose(site: &Site) -> Option<String> {
     node::run_binary_checked(site, &["diagnose"], IDENTITY_TIMEOUT).ok()
 }
 
-pub(crate) fn crashes(site: &Site) -> Result<Output> {
+pub(crate) fn crash_report(site: &Site) -> Result<Output> {
     node::run_binary(site, &["crashes"], IDENTITY_TIMEOUT)
 }
 
@@ -227,7 +227,7 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
         format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let move_aside = |name: &str| {
         fs::rename(data.join(name), data.join(&aside_dir).join(name))
-            .cannot(data.doing("move", name))
+            .cannot(data.describe_action("move", name))
     };
     site.as_node(|| {
         data.create(&aside_dir, 0o700)?;
@@ -283,10 +283,10 @@ pub(crate) fn put_backup(
         data.receive(&name, Readers::OwnerOnly, source, digest)
     })?;
     let path = data.path.join(&name).display().to_string();
-    let checked = node::run_binary(site, &["backup", "check", &path], timeout)?;
-    if checked.status != 0 {
+    let check_output = node::run_binary(site, &["backup", "check", &path], timeout)?;
+    if check_output.status != 0 {
         site.as_node(|| data.remove(&name))?;
-        return Err(Failure::BadBackup(checked.stderr));
+        return Err(Failure::BadBackup(check_output.stderr));
     }
     site.as_node(|| data.remove(UNFINISHED_BACKUP).and_then(|()| data.sync("")))
 }
@@ -350,7 +350,7 @@ fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
     let is_data_or_backup =
         |name: &&String| layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX);
     let mut to_remove: Vec<&String> =
-        names.iter().filter(is_data_or_backup).chain(old_data(data, &names)).collect();
+        names.iter().filter(is_data_or_backup).chain(old_data_dirs(data, &names)).collect();
     // Remove the identity last, so that the next run can still tell which node the remaining data
     // belongs to.
     to_remove.sort_by_key(|name| *name == IDENTITY);

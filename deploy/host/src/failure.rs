@@ -13,14 +13,14 @@ pub(crate) fn fail<T>(text: impl Into<String>) -> Result<T> {
 
 pub(crate) trait Context<T> {
     /// Converts the error into a [`Failure`] with the message "cannot {action}: {error}".
-    fn cannot(self, doing: impl Display) -> Result<T>;
+    fn cannot(self, action: impl Display) -> Result<T>;
 }
 
 impl<T, E: Into<io::Error>> Context<T> for std::result::Result<T, E> {
-    fn cannot(self, doing: impl Display) -> Result<T> {
+    fn cannot(self, action: impl Display) -> Result<T> {
         self.map_err(|error| {
             let error = error.into();
-            let text = format!("cannot {doing}: {error}");
+            let text = format!("cannot {action}: {error}");
             match error.kind() {
                 ErrorKind::PermissionDenied
                 | ErrorKind::StorageFull

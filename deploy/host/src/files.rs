@@ -90,7 +90,7 @@ impl Dir {
 
     /// Formats an action on a file, such as "read /path/to/file", for use in [`Context::cannot`]
     /// error messages.
-    pub(crate) fn doing(&self, verb: &str, name: &str) -> String {
+    pub(crate) fn describe_action(&self, verb: &str, name: &str) -> String {
         format!("{verb} {}", self.path.join(name).display())
     }
 
@@ -123,7 +123,7 @@ impl Dir {
         match self.open(name).and_then(|file| file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)) {
             Err(error) if is_missing(&error) => Ok(None),
             read => {
-                read.cannot(self.doing("read", name))?;
+                read.cannot(self.describe_action("read", name))?;
                 Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
             }
         }
@@ -149,7 +149,7 @@ impl Dir {
         digest::of_binary(&self.open(name).ok()?).ok()
     }
 
-    pub(crate) fn modified(&self, name: &str) -> Option<SystemTime> {
+    pub(crate) fn modified_time(&self, name: &str) -> Option<SystemTime> {
         self.join(name).metadata().ok()?.modified().ok()
     }
 
@@ -158,11 +158,11 @@ impl Dir {
     pub(crate) fn list(&self, directory: &str) -> Result<Vec<String>> {
         let entries = match fs::read_dir(self.join(directory)) {
             Err(error) if is_missing(&error) => return Ok(Vec::new()),
-            entries => entries.cannot(self.doing("read", directory))?,
+            entries => entries.cannot(self.describe_action("read", directory))?,
         };
         let mut names = Vec::new();
         for entry in entries {
-            let name = entry.cannot(self.doing("read", directory))?.file_name();
+            let name = entry.cannot(self.describe_action("read", directory))?.file_name();
             names.push(name.to_string_lossy().into_owned());
         }
         names.sort();
@@ -182,22 +182,22 @@ impl Dir {
         source: &mut dyn Read,
         expected: &str,
     ) -> Result<()> {
-        let doing = self.doing("write", name);
+        let action = self.describe_action("write", name);
         let directory = name.rsplit_once('/').map_or("", |(directory, _)| directory);
         self.remove_partial_files(directory)?;
-        let random = digest::random(6).cannot(&doing)?;
+        let random = digest::random(6).cannot(&action)?;
         let partial = self.join(directory).join(format!("{PARTIAL_PREFIX}{random}"));
-        let mut file = create_private(&partial).cannot(&doing)?;
-        let written = match copy_and_digest(source, &mut file, readers).cannot(&doing) {
+        let mut file = create_private(&partial).cannot(&action)?;
+        let write_result = match copy_and_digest(source, &mut file, readers).cannot(&action) {
             Ok(found) if found == expected => {
-                move_into_place(file, readers, &partial, &self.join(name)).cannot(&doing)
+                move_into_place(file, readers, &partial, &self.join(name)).cannot(&action)
             }
             Ok(found) => {
-                fail(format!("cannot {doing}: its digest is {found}, expected {expected}"))
+                fail(format!("cannot {action}: its digest is {found}, expected {expected}"))
             }
             Err(failure) => Err(failure),
         };
-        if let Err(failure) = written {
+        if let Err(failure) = write_result {
             let _ = fs::remove_file(&partial);
             return Err(failure);
         }
@@ -222,19 +222,21 @@ impl Dir {
         });
         match removed {
             Err(error) if is_missing(&error) => Ok(()),
-            removed => removed.cannot(self.doing("remove", name)),
+            removed => removed.cannot(self.describe_action("remove", name)),
         }
     }
 
     /// Creates a subdirectory and any missing parents.
     pub(crate) fn create(&self, directory: &str, mode: u32) -> Result<()> {
         let created = fs::DirBuilder::new().recursive(true).mode(mode).create(self.join(directory));
-        created.cannot(self.doing("create", directory))
+        created.cannot(self.describe_action("create", directory))
     }
 
     pub(crate) fn sync(&self, directory: &str) -> Result<()> {
         let opened = File::open(self.join(directory));
-        opened.and_then(|directory| directory.sync_all()).cannot(self.doing("sync", directory))
+        opened
+            .and_then(|directory| directory.sync_all())
+            .cannot(self.describe_action("sync", directory))
     }
 }
 
@@ -281,14 +283,14 @@ pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
 
 /// Returns `path` or its nearest existing ancestor. A dangling symlink counts as existing.
 pub(crate) fn nearest_existing(path: &Path) -> &Path {
-    path.ancestors().find(|above| above.symlink_metadata().is_ok()).unwrap_or(Path::new("/"))
+    path.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(Path::new("/"))
 }
 
 /// Resolves the symlinks in `path`, even if its last components do not exist.
 pub(crate) fn real_path(path: &Path) -> PathBuf {
-    let above = nearest_existing(path);
-    let real = above.canonicalize().unwrap_or_else(|_| above.to_owned());
-    let rest = path.strip_prefix(above).unwrap_or(path);
+    let ancestor = nearest_existing(path);
+    let real = ancestor.canonicalize().unwrap_or_else(|_| ancestor.to_owned());
+    let rest = path.strip_prefix(ancestor).unwrap_or(path);
     real.components().chain(rest.components()).collect()
 }
 

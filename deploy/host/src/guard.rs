@@ -68,13 +68,13 @@ pub(crate) struct DeploymentLock<'a> {
 pub fn run(deploy_dir: PathBuf, data_dir: PathBuf, id: &str) -> std::result::Result<u8, Failure> {
     process::reset_inherited_state();
     let mut site = Site::enter(Privileges::Owner, deploy_dir, data_dir)?;
-    site.pin()?;
-    let mut began = None;
+    site.reopen_deploy_dir()?;
+    let mut started_at = None;
     loop {
         let mut lock = DeploymentLock::acquire(&site);
         let Some(pending) = lock.pending().filter(|pending| pending.id == id) else { return Ok(0) };
         let seconds = pending.timed.seconds;
-        if began.get_or_insert_with(Instant::now).elapsed().as_secs() > seconds {
+        if started_at.get_or_insert_with(Instant::now).elapsed().as_secs() > seconds {
             lock.roll_back(&format!("paxosctl did not confirm the change within {seconds} s"))?;
         }
         lock.roll_back_if_failed()?;
@@ -93,7 +93,7 @@ impl DeploymentLock<'_> {
         let text = site.deploy.read(layout::UNCONFIRMED_AGENT).ok().flatten().unwrap_or_default();
         DeploymentLock {
             site,
-            file: file.cannot(site.deploy.doing("write", layout::UNCONFIRMED_AGENT)),
+            file: file.cannot(site.deploy.describe_action("write", layout::UNCONFIRMED_AGENT)),
             record: serde_json::from_str(&text).unwrap_or_default(),
         }
     }
@@ -125,8 +125,8 @@ impl DeploymentLock<'_> {
         let json = serde_json::to_vec(&record).expect("all keys are strings");
         self.record = record;
         let file = self.file.as_ref().map_err(Failure::clone)?;
-        let written = file.set_len(0).and_then(|()| file.write_all_at(&json, 0));
-        written.cannot(self.site.deploy.doing("write", layout::UNCONFIRMED_AGENT))
+        let write_result = file.set_len(0).and_then(|()| file.write_all_at(&json, 0));
+        write_result.cannot(self.site.deploy.describe_action("write", layout::UNCONFIRMED_AGENT))
     }
 
     /// Replaces the running agent with `new_agent`, which then waits for a request to start its
@@ -154,10 +154,11 @@ impl DeploymentLock<'_> {
             boot::stop_unit(site, &installed.setup.unit, boot);
         }
         boot::launch_unconfirmed(site, new_agent, &id)?;
-        let began = Instant::now();
+        let started_at = Instant::now();
         let poll = Poll::within(START_TIMEOUT, STARTUP_POLL_INTERVAL);
         while node::request(site, &AgentRequest::Report)?.is_none() {
-            if began.elapsed() > PROCESS_GRACE_PERIOD && processes_of(site, &id).is_empty() {
+            if started_at.elapsed() > PROCESS_GRACE_PERIOD && find_agent_pids(site, &id).is_empty()
+            {
                 return fail(AGENT_EXITED);
             }
             if !poll.next_try_blocking() {
@@ -186,7 +187,7 @@ impl DeploymentLock<'_> {
     pub(crate) fn roll_back(&mut self, why: &str) -> Result<()> {
         let Some(pending) = self.pending() else { return Ok(()) };
         let site = self.site;
-        let end_result = stop_unconfirmed_agent(site, &pending);
+        let stop_result = stop_unconfirmed_agent(site, &pending);
         log(site, &format!("rolling back to the confirmed agent: {why}"));
         let launch_result = installation::launch(site);
         let rolled_back_to = State::read(&site.deploy)?.deployment()?.clone();
@@ -196,7 +197,7 @@ impl DeploymentLock<'_> {
             rolled_back_to,
         };
         let _ = self.write(Record::Failed(failed));
-        end_result.and(launch_result)
+        stop_result.and(launch_result)
     }
 
     /// Clears the deployment record. If a deployment is pending, stops its agent and returns
@@ -213,7 +214,8 @@ impl DeploymentLock<'_> {
     /// running agent is not restarted.
     pub(crate) fn commit(&mut self) -> Result<()> {
         let Some(pending) = self.pending() else { return Ok(()) };
-        let new_agent = installation::stored(self.site, &pending.timed.unconfirmed.deployment)?;
+        let new_agent =
+            installation::load_stored(self.site, &pending.timed.unconfirmed.deployment)?;
         boot::remove_temporary_unit(self.site, &pending.unit, || {
             installation::install(self.site, &new_agent)
         })?;
@@ -229,7 +231,7 @@ fn stop_unconfirmed_agent(site: &Site, pending: &PendingDeployment) -> Result<bo
     // Send the signal as the node's account, not as root, because any account could start a process
     // with a matching command line.
     site.as_node(|| {
-        for pid in processes_of(site, &pending.id) {
+        for pid in find_agent_pids(site, &pending.id) {
             let _ = kill_process(pid, Signal::KILL);
         }
         Ok(())
@@ -240,7 +242,7 @@ fn stop_unconfirmed_agent(site: &Site, pending: &PendingDeployment) -> Result<bo
 
 /// Returns the pids of the unconfirmed agent's processes, found by the deployment id on their
 /// command line.
-fn processes_of(site: &Site, deployment_id: &str) -> Vec<Pid> {
+fn find_agent_pids(site: &Site, deployment_id: &str) -> Vec<Pid> {
     let arguments = format!("\0watch\0{}\0{deployment_id}\0", site.deploy.path.display());
     let has_arguments =
         |pid: &u32| read_system_file(format!("/proc/{pid}/cmdline")).ends_with(&arguments);

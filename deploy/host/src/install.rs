@@ -15,7 +15,7 @@ use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Directory, Setup, TextFile};
-use crate::site::{Site, problem};
+use crate::site::{Site, directory_failure};
 use crate::state::State;
 use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor, volume};
 
@@ -35,7 +35,7 @@ pub(crate) fn create_deploy_dir(site: &mut Site) -> Result<()> {
     if site.deploy.is_missing() {
         create(site, Directory::Deploy)?;
     }
-    site.pin()
+    site.reopen_deploy_dir()
 }
 
 /// Ensures that the data directory exists and that only the node's account can enter it.
@@ -47,31 +47,32 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
     }
     let private = Permissions::from_mode(0o700);
     site.as_node(|| {
-        fs::set_permissions(path, private).cannot(site.data.doing("restrict access to", ""))
+        fs::set_permissions(path, private)
+            .cannot(site.data.describe_action("restrict access to", ""))
     })
 }
 
 /// Makes `account` the owner of a root-owned directory and its files. A data directory must be
 /// empty. Does nothing unless only root can replace the directory and its parents.
 fn chown_directory(directory: Directory, path: &Path, account: &Account) -> Result<()> {
-    let doing = format!("change the owner of {} to {}", path.display(), account.name);
+    let action = format!("change the owner of {} to {}", path.display(), account.name);
     if !is_controlled_by_root(path) {
         // Usually the account already owns the directory. If not, the account's next operation on
         // the directory fails.
         return Ok(());
     }
     let opened = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(path);
-    let opened = opened.cannot(&doing)?;
+    let opened = opened.cannot(&action)?;
     // Restrict the permissions first, because any account can create files in a new tmpfs.
-    opened.set_permissions(Permissions::from_mode(0o755)).cannot(&doing)?;
+    opened.set_permissions(Permissions::from_mode(0o755)).cannot(&action)?;
     let dir = Dir::at(path);
     for name in dir.list("")?.iter().filter(|name| !config::is_file_system_entry(name)) {
         if directory == Directory::Data {
-            return Err(problem(directory, path, Cause::DataOwnedByOtherAccount));
+            return Err(directory_failure(directory, path, Cause::DataOwnedByOtherAccount));
         }
-        lchown(dir.join(name), Some(account.uid), Some(account.gid)).cannot(&doing)?;
+        lchown(dir.join(name), Some(account.uid), Some(account.gid)).cannot(&action)?;
     }
-    fchown(opened, Some(account.uid), Some(account.gid)).cannot(&doing)
+    fchown(opened, Some(account.uid), Some(account.gid)).cannot(&action)
 }
 
 /// Creates an account for ssh logins and makes it the owner of the deploy and data directories.
@@ -87,8 +88,8 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
             .try_for_each(|(directory, _)| check_can_chown(site, *directory, name, uid))
     };
     check_dirs(Account::find(name).map(|account| account.uid))?;
-    let logs_in = true;
-    let account = Account::create(name, logs_in)?;
+    let allows_login = true;
+    let account = Account::create(name, allows_login)?;
     for (directory, mode) in directories {
         let path = site.path_of(directory);
         if find_exposure(path).is_none() {
@@ -101,14 +102,15 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
             dir.create("", mode)?;
             // Other accounts must still be able to reach a running gateway's socket.
             let mode = if dir.has(config::GATEWAY_SOCKET) { mode | 0o011 } else { mode };
-            fs::set_permissions(path, Permissions::from_mode(mode)).cannot(dir.doing("use", ""))
+            fs::set_permissions(path, Permissions::from_mode(mode))
+                .cannot(dir.describe_action("use", ""))
         })?;
     }
     account.run(|| add_ssh_keys(&account, keys))?;
     if process::has_systemd() {
         // This fails without logind. In that case cron starts the node, and `paxosctl check`
         // reports it.
-        let _ = site.owner.tool(&["loginctl", "enable-linger", name], "");
+        let _ = site.owner.run_tool(&["loginctl", "enable-linger", name], "");
     }
     Ok(())
 }
@@ -117,21 +119,21 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
 /// unused and only root can replace it.
 fn check_can_chown(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> Result<()> {
     let path = site.path_of(directory);
-    let reject_foreign = |place: &Path| {
+    let reject_foreign = |location: &Path| {
         fail(format!(
             "{} belongs to an account other than {name}: correct ssh.user in the inventory, or \
              choose another directory",
-            place.display()
+            location.display()
         ))
     };
     match find_exposure(path) {
-        Some((place, Exposure::WritableByOthers)) => {
-            return Err(problem(directory, &place, Cause::WritableByOthers));
+        Some((location, Exposure::WritableByOthers)) => {
+            return Err(directory_failure(directory, &location, Cause::WritableByOthers));
         }
-        Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => {
+        Some((location, _)) if location.symlink_metadata().ok().map(|it| it.uid()) == uid => {
             return Ok(());
         }
-        Some((place, _)) => return reject_foreign(&place),
+        Some((location, _)) => return reject_foreign(&location),
         None => {}
     }
     // A directory with only the lock file and the audit log still counts as unused, because any
@@ -160,18 +162,18 @@ fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
         // The file may not end with a newline.
         let line_break = if old_text.is_empty() || old_text.ends_with('\n') { "" } else { "\n" };
         file.and_then(|mut file| writeln!(file, "{line_break}{}", key.trim()))
-            .cannot(home.doing("write", FILE))?;
+            .cannot(home.describe_action("write", FILE))?;
     }
     Ok(())
 }
 
 /// Creates the node's account if needed, so that the node binary can be run. Fails if the deploy
 /// directory is unsafe.
-fn prepare(site: &mut Site) -> Result<()> {
+fn ensure_node_account(site: &mut Site) -> Result<()> {
     diagnosis::ensure_usable(site, Directory::Deploy)?;
     if site.node.is_none() {
-        let logs_in = false;
-        site.node = Some(Account::create(site.account_name, logs_in)?);
+        let allows_login = false;
+        site.node = Some(Account::create(site.account_name, allows_login)?);
     }
     Ok(())
 }
@@ -179,11 +181,15 @@ fn prepare(site: &mut Site) -> Result<()> {
 /// Stores a copy of this binary as a host agent, and configures an agent to start at boot. Returns
 /// the boot mechanism that was chosen.
 pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
-    prepare(site)?;
-    if !site.is_root() && setup.allows_systemd && process::has_systemd() && !boot::lingers(site) {
+    ensure_node_account(site)?;
+    if !site.is_root()
+        && setup.allows_systemd
+        && process::has_systemd()
+        && !boot::is_lingering_enabled(site)
+    {
         // polkit may allow an unprivileged account to enable lingering. If that succeeds,
         // `systemd --user` needs a moment to start.
-        if site.owner.tool(&["loginctl", "enable-linger"], "").is_ok() {
+        if site.owner.run_tool(&["loginctl", "enable-linger"], "").is_ok() {
             std::thread::sleep(Duration::from_secs(1));
         }
     }
@@ -199,16 +205,16 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     }
     let names = site.deploy.list(layout::AGENTS)?.into_iter().filter(|it| digest::is_name(it));
     let directory = |name: &str| format!("{}/{name}", layout::AGENTS);
-    remove_old(site, names.collect(), directory, |deployment| &deployment.agent)?;
-    let own_agent = installation::store_own(site, setup)?;
+    remove_old_files(site, names.collect(), directory, |deployment| &deployment.agent)?;
+    let own_agent = installation::store_own_binary(site, setup)?;
     // Keep the confirmed agent installed, because this binary must first be tested as part of an
     // unconfirmed deployment. Install this binary directly only if the host has no agent to roll
     // back to.
     let current = State::read(&site.deploy)?.current;
-    let confirmed = current.and_then(|current| installation::stored(site, &current).ok());
+    let confirmed = current.and_then(|current| installation::load_stored(site, &current).ok());
     installation::install(site, &confirmed.unwrap_or(own_agent))?;
     // An interrupted `stop` can leave a running node marked as stopped.
-    let is_running = node::running(site)?.is_some();
+    let is_running = node::running_process(site)?.is_some();
     State::change(&site.deploy, |state| state.is_stopped &= !is_running)?;
     if is_running && !volume::is_missing(&site.data.path, &State::read(&site.deploy)?) {
         volume::record(site)?;
@@ -248,27 +254,29 @@ pub(crate) fn forget_node(site: &Site) -> Result<()> {
 
 /// Stores a release binary and checks that it runs on this host. Removes old releases first.
 pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) -> Result<()> {
-    prepare(site)?;
+    ensure_node_account(site)?;
     let name = digest::name(digest);
     let directory = |name: &str| format!("{}/{name}", layout::RELEASES);
     let names = site.deploy.list(layout::RELEASES)?.into_iter().filter(|it| digest::is_name(it));
-    remove_old(site, names.collect(), directory, |deployment| &deployment.release)?;
+    remove_old_files(site, names.collect(), directory, |deployment| &deployment.release)?;
     site.deploy.create(&directory(name), 0o755)?;
     site.deploy.receive(&layout::release(name), Readers::AllExecutable, source, digest)?;
     site.deploy.sync(layout::RELEASES)?;
     let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
-    let tested = site.as_node(|| process::tool(test.arg("--version"), ""));
-    if tested.is_err() {
+    let version_check = site.as_node(|| process::run_tool(test.arg("--version"), ""));
+    if version_check.is_err() {
         // Remove the broken release. Otherwise the next `up` would find it already stored, skip
         // this check, and stop a node to deploy it.
         site.deploy.remove(&directory(name))?;
     }
-    tested.map(drop)
+    version_check.map(drop)
 }
 
 pub(crate) fn write_settings(site: &mut Site, text: &str) -> Result<()> {
-    prepare(site)?;
-    remove_old(site, settings_names(site)?, layout::settings, |deployment| &deployment.settings)?;
+    ensure_node_account(site)?;
+    remove_old_files(site, settings_names(site)?, layout::settings, |deployment| {
+        &deployment.settings
+    })?;
     let file = layout::settings(digest::name(&digest::of_bytes(text.as_bytes())));
     site.deploy.write(&file, Readers::All, text)
 }
@@ -279,7 +287,7 @@ fn settings_names(site: &Site) -> Result<Vec<String>> {
 }
 
 /// Removes the oldest of the files or directories in `names`, except those that a deployment uses.
-fn remove_old(
+fn remove_old_files(
     site: &Site,
     mut names: Vec<String>,
     path_of: impl Fn(&str) -> String,
@@ -290,7 +298,7 @@ fn remove_old(
         node::request(site, &AgentRequest::Report)?.map(|it| it.report).unwrap_or_default();
     let running = report.old_processes.into_iter().chain(report.node).map(|node| node.deployment);
     let used = Vec::from_iter(running.chain(current).chain(previous));
-    names.sort_by_key(|name| site.deploy.modified(&path_of(name)));
+    names.sort_by_key(|name| site.deploy.modified_time(&path_of(name)));
     for name in names.iter().rev().skip(OLD_FILES_KEPT) {
         if !used.iter().any(|deployment| name_in(deployment) == name) {
             site.deploy.remove(&path_of(name))?;
@@ -301,27 +309,31 @@ fn remove_old(
 
 /// Replaces `access.toml`, and restores the old file if the running node rejects the reload. The
 /// file is written first, so that a node that crashes at this point restarts with the new settings.
-pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
-    prepare(site)?;
+pub(crate) fn write_access(site: &mut Site, text: &str, should_reload: bool) -> Result<()> {
+    ensure_node_account(site)?;
     // The file may contain a private key.
     let readers = node_only_readers(site)?;
-    let before = site.deploy.read(layout::ACCESS)?;
+    let old_text = site.deploy.read(layout::ACCESS)?;
     site.deploy.write(layout::ACCESS, readers, text)?;
-    let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
+    let Some(running) = node::running_process(site)?.filter(|_| should_reload) else {
+        return Ok(());
+    };
     let reload = api::admin::Request::Reload { file: None }.arguments();
     let reload = Vec::from_iter(reload.iter().map(String::as_str));
-    let reloaded = node::run_binary_checked(site, &reload, RELOAD_TIMEOUT);
+    let reload_result = node::run_binary_checked(site, &reload, RELOAD_TIMEOUT);
     // If the node has exited in the meantime, it reads the new file at startup.
-    if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
+    if reload_result.is_ok()
+        || node::running_process(site)?.is_none_or(|now| now.pid != running.pid)
+    {
         return Ok(());
     }
     // Restore the old file, so that it matches the settings the node is still using. Otherwise the
     // next `up` would see no changes.
-    match before {
-        Some(before) => site.deploy.write(layout::ACCESS, readers, &before)?,
+    match old_text {
+        Some(old_text) => site.deploy.write(layout::ACCESS, readers, &old_text)?,
         None => site.deploy.remove(layout::ACCESS)?,
     }
-    reloaded.map(drop)
+    reload_result.map(drop)
 }
 
 fn node_only_readers(site: &Site) -> Result<Readers> {
@@ -365,6 +377,6 @@ pub(crate) fn write_file(site: &Site, file: TextFile, text: Option<&str>) -> Res
 pub(crate) fn append_audit(site: &Site, line: &str) -> Result<()> {
     let mut options = OpenOptions::new();
     let file = site.deploy.open_with(layout::AUDIT, options.append(true).create(true).mode(0o600));
-    let written = file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()));
-    written.cannot(site.deploy.doing("write", layout::AUDIT))
+    let write_result = file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()));
+    write_result.cannot(site.deploy.describe_action("write", layout::AUDIT))
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::agent::socket::AgentRequest;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Readers, last_lines};
-use crate::node::{POLL_INTERVAL, report};
+use crate::node::{POLL_INTERVAL, request_report};
 use crate::poll::Poll;
 use crate::protocol::{Deployment, STOP_TIMEOUT, Setup};
 use crate::site::Site;
@@ -25,7 +25,7 @@ const LAUNCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const READ_BITS: u32 = 0o444;
 const EXECUTE_BITS: u32 = 0o111;
 
-pub(crate) fn own_digest() -> Result<String> {
+pub(crate) fn own_binary_digest() -> Result<String> {
     File::open(OWN_BINARY)
         .and_then(|file| digest::of_binary(&file))
         .cannot("read the paxos-host binary")
@@ -33,24 +33,24 @@ pub(crate) fn own_digest() -> Result<String> {
 
 /// Stores this `paxos-host` binary and the systemd unit generated from `setup`, without activating
 /// them.
-pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
+pub(crate) fn store_own_binary(site: &Site, setup: Setup) -> Result<Installation> {
     let unit =
         boot::unit(&site.deploy.path, site.account_name, &setup, boot::systemd_instance(site));
-    let own = Installation { binary: own_digest()?, setup, unit };
-    let (name, file) = (digest::name(&own.binary), own.binary_file());
-    if !has_binary(site, &file, &own) {
+    let installation = Installation { binary: own_binary_digest()?, setup, unit };
+    let (name, file) = (digest::name(&installation.binary), installation.binary_file());
+    if !has_binary(site, &file, &installation) {
         site.deploy.create(&format!("{}/{name}", layout::AGENTS), 0o755)?;
         let mut source = File::open(OWN_BINARY).cannot("read the paxos-host binary")?;
-        site.deploy.receive(&file, Readers::AllExecutable, &mut source, &own.binary)?;
+        site.deploy.receive(&file, Readers::AllExecutable, &mut source, &installation.binary)?;
         site.deploy.sync(layout::AGENTS)?;
     }
-    let json = serde_json::to_string(&own).expect("all keys are strings");
-    site.deploy.write(&layout::setup(name, &own.setup.name()), Readers::All, &json)?;
-    Ok(own)
+    let json = serde_json::to_string(&installation).expect("all keys are strings");
+    site.deploy.write(&layout::setup(name, &installation.setup.name()), Readers::All, &json)?;
+    Ok(installation)
 }
 
 /// Returns a deployment's stored agent. Fails if it is missing or corrupt.
-pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installation> {
+pub(crate) fn load_stored(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let file = layout::agent(&deployment.agent);
     match Installation::read(&site.deploy, deployment) {
         Some(found) if has_binary(site, &file, &found) => Ok(found),
@@ -63,43 +63,44 @@ pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installatio
 
 /// Returns whether the node's account can run the installed agent and read its state file.
 pub(crate) fn can_run(site: &Site, installed: &Installation) -> bool {
-    has_binary(site, layout::BINARY, installed) && allows_node(site, layout::STATE, READ_BITS)
+    has_binary(site, layout::BINARY, installed)
+        && node_has_permission(site, layout::STATE, READ_BITS)
 }
 
 fn has_binary(site: &Site, file: &str, installation: &Installation) -> bool {
-    allows_node(site, file, EXECUTE_BITS)
+    node_has_permission(site, file, EXECUTE_BITS)
         && site.deploy.binary_digest(file).as_ref() == Some(&installation.binary)
 }
 
 /// Returns whether the node's account has `permission` on the file. `permission` is a mode mask
 /// with the same bit set for owner, group and others, such as `0o444`.
-fn allows_node(site: &Site, file: &str, permission: u32) -> bool {
+fn node_has_permission(site: &Site, file: &str, permission: u32) -> bool {
     // If root owns the files, the "others" bits apply to the node. Otherwise the node's account is
     // the owner.
-    let of_node = if site.is_root() { 0o007 } else { 0o700 };
-    site.deploy.join(file).metadata().is_ok_and(|found| found.mode() & permission & of_node != 0)
+    let node_mask = if site.is_root() { 0o007 } else { 0o700 };
+    site.deploy.join(file).metadata().is_ok_and(|found| found.mode() & permission & node_mask != 0)
 }
 
-/// Makes `wanted` the agent that starts at boot. A running agent is not affected.
-pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
+/// Makes `desired` the agent that starts at boot. A running agent is not affected.
+pub(crate) fn install(site: &Site, desired: &Installation) -> Result<()> {
     let mut state = State::read(&site.deploy)?;
-    let boot = boot::best_available(site, wanted.setup.allows_systemd, wanted.setup.forbids_cron);
-    let is_recorded = state.installation.as_ref() == Some(wanted) && state.boot == boot;
-    if is_recorded && can_run(site, wanted) && boot::is_intact(site, wanted, boot) {
+    let boot = boot::best_available(site, desired.setup.allows_systemd, desired.setup.forbids_cron);
+    let is_recorded = state.installation.as_ref() == Some(desired) && state.boot == boot;
+    if is_recorded && can_run(site, desired) && boot::is_intact(site, desired, boot) {
         return Ok(());
     }
-    let file = wanted.binary_file();
-    let mut source = site.deploy.open(&file).cannot(site.deploy.doing("read", &file))?;
-    site.deploy.receive(layout::BINARY, Readers::AllExecutable, &mut source, &wanted.binary)?;
-    boot::enable(site, wanted, boot)?;
-    boot::disable(site, Some((boot, &wanted.setup.unit)))?;
+    let file = desired.binary_file();
+    let mut source = site.deploy.open(&file).cannot(site.deploy.describe_action("read", &file))?;
+    site.deploy.receive(layout::BINARY, Readers::AllExecutable, &mut source, &desired.binary)?;
+    boot::enable(site, desired, boot)?;
+    boot::disable(site, Some((boot, &desired.setup.unit)))?;
     let name_of = |digest: &str| digest::name(digest).to_owned();
     state.boot_files =
-        BTreeMap::from([(site.deploy.path.join(layout::BINARY), name_of(&wanted.binary))]);
-    if let Some(symlink) = boot::wants_symlink(site, &wanted.setup, boot) {
-        state.boot_files.insert(symlink, name_of(&digest::of_bytes(wanted.unit.as_bytes())));
+        BTreeMap::from([(site.deploy.path.join(layout::BINARY), name_of(&desired.binary))]);
+    if let Some(symlink) = boot::wants_symlink_path(site, &desired.setup, boot) {
+        state.boot_files.insert(symlink, name_of(&digest::of_bytes(desired.unit.as_bytes())));
     }
-    state.installation = Some(wanted.clone());
+    state.installation = Some(desired.clone());
     state.boot = boot;
     state.write(&site.deploy)
 }
@@ -109,12 +110,12 @@ pub(crate) fn launch(site: &Site) -> Result<()> {
     let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? else {
         return fail("the host agent is not installed: run `paxosctl up`");
     };
-    let began = Instant::now();
-    while began.elapsed() < START_TIMEOUT {
+    let started_at = Instant::now();
+    while started_at.elapsed() < START_TIMEOUT {
         boot::launch(site, &installed.setup, boot)?;
         let poll = Poll::within(LAUNCH_RETRY_INTERVAL, POLL_INTERVAL);
         while poll.next_try_blocking() {
-            if report(site, &AgentRequest::Report)?.is_some() {
+            if request_report(site, &AgentRequest::Report)?.is_some() {
                 return Ok(());
             }
         }
@@ -127,7 +128,7 @@ pub(crate) fn launch(site: &Site) -> Result<()> {
 pub(crate) fn stop_agent(site: &Site) -> Result<bool> {
     let poll = Poll::within(STOP_TIMEOUT + START_TIMEOUT, POLL_INTERVAL);
     let mut was_running = false;
-    while let Some(report) = report(site, &AgentRequest::Stop)? {
+    while let Some(report) = request_report(site, &AgentRequest::Stop)? {
         was_running |= report.node.is_some();
         if !poll.next_try_blocking() {
             return fail("the process did not exit, even after SIGKILL: its disk may be hung");

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::failure::{Context, Result};
 use crate::files::{Dir, is_missing};
 use crate::layout::LOCK;
-use crate::protocol::{Failure, Held, Holder};
+use crate::protocol::{Failure, Holder, LockStatus};
 
 /// Acquiring the lock is retried, because even a read-only check of the lock's holder takes it
 /// briefly.
@@ -27,27 +27,30 @@ pub(crate) struct Lock {
 
 /// Opens the lock file. Other accounts must not be able to read it, because they could then hold
 /// the lock forever.
-pub(crate) fn open(deploy: &Dir, creates: bool) -> std::io::Result<File> {
-    deploy.open_with(LOCK, OpenOptions::new().read(true).write(true).create(creates).mode(0o600))
+pub(crate) fn open(deploy: &Dir, should_create: bool) -> std::io::Result<File> {
+    deploy.open_with(
+        LOCK,
+        OpenOptions::new().read(true).write(true).create(should_create).mode(0o600),
+    )
 }
 
 impl Lock {
     /// Acquires the operator lock for `holder`. If another `paxosctl` command holds it, the error
     /// identifies that command.
     pub(crate) fn take(deploy: &Dir, holder: Holder) -> Result<Lock> {
-        let creates = true;
-        let file = open(deploy, creates).cannot(deploy.doing("write", LOCK))?;
+        let should_create = true;
+        let file = open(deploy, should_create).cannot(deploy.describe_action("write", LOCK))?;
         for _ in 0..ATTEMPTS {
             match file.try_lock() {
                 Ok(()) => {
                     let lock = Lock { file, holder };
-                    let is_ending = false;
-                    lock.write_holder(is_ending);
+                    let is_releasing = false;
+                    lock.write_holder(is_releasing);
                     return Ok(lock);
                 }
                 Err(TryLockError::WouldBlock) => std::thread::sleep(RETRY_INTERVAL),
                 Err(TryLockError::Error(error)) => {
-                    return Err(error).cannot(deploy.doing("lock", LOCK));
+                    return Err(error).cannot(deploy.describe_action("lock", LOCK));
                 }
             }
         }
@@ -56,8 +59,8 @@ impl Lock {
 
     /// Records who holds the lock. The lock still works if this write fails, for example on a full
     /// disk.
-    pub(crate) fn write_holder(&self, is_ending: bool) {
-        let held = Held { holder: self.holder.clone(), is_ending };
+    pub(crate) fn write_holder(&self, is_releasing: bool) {
+        let held = LockStatus { holder: self.holder.clone(), is_ending: is_releasing };
         let line = serde_json::to_string(&held).expect("all keys are strings") + "\n";
         let _ = self.file.write_all_at(line.as_bytes(), 0);
         let _ = self.file.set_len(line.len() as u64);
@@ -67,21 +70,21 @@ impl Lock {
     /// forcibly released it or removed its directory.
     pub(crate) fn is_valid(&self, deploy: &Dir) -> bool {
         let id = |file: std::fs::Metadata| (file.dev(), file.ino());
-        let own = self.file.metadata().map(id).ok();
-        own.is_some() && own == deploy.join(LOCK).symlink_metadata().map(id).ok()
+        let own_id = self.file.metadata().map(id).ok();
+        own_id.is_some() && own_id == deploy.join(LOCK).symlink_metadata().map(id).ok()
     }
 }
 
 /// Returns who holds the lock, or `None` if it is free.
-pub(crate) fn show(deploy: &Dir) -> Result<Option<Held>> {
+pub(crate) fn current_holder(deploy: &Dir) -> Result<Option<LockStatus>> {
     let file = match deploy.open(LOCK) {
         Err(error) if is_missing(&error) => return Ok(None),
-        file => file.cannot(deploy.doing("read", LOCK))?,
+        file => file.cannot(deploy.describe_action("read", LOCK))?,
     };
     Ok(matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)).then(|| read_holder(deploy)))
 }
 
-fn read_holder(deploy: &Dir) -> Held {
+fn read_holder(deploy: &Dir) -> LockStatus {
     let text = deploy.read(LOCK).ok().flatten().unwrap_or_default();
     serde_json::from_str(text.lines().next().unwrap_or_default()).unwrap_or_default()
 }

@@ -24,12 +24,13 @@ struct Reader<'a> {
 }
 
 /// Sends the last lines of the node's stdout and stderr (a panic, for example), then the last lines
-/// of its log. If `request.follows` is set, keeps sending new lines until `has_ended` returns true.
+/// of its log. If `request.follows` is set, keeps sending new lines until `should_stop` returns
+/// true.
 pub(crate) fn send(
     data: &Dir,
     request: &ReadLogs,
     send: SendData<'_>,
-    has_ended: impl Fn() -> bool,
+    should_stop: impl Fn() -> bool,
 ) -> Result<()> {
     let grep = request.grep.as_deref().unwrap_or_default();
     let mut reader = Reader { data, tails: BTreeMap::new() };
@@ -38,7 +39,7 @@ pub(crate) fn send(
     // last lines, so dropping earlier ones is expected.
     let mut gap_if_truncated = request.since.map(|_| LogGap::OverLimit);
     if let Some(gap) = initial_gap(data, request) {
-        send_lines([line_of(gap)].into(), send)?;
+        send_lines([format_gap(gap)].into(), send)?;
     }
     loop {
         let outputs = [PREVIOUS_OUTPUT, OUTPUT].map(str::to_owned);
@@ -46,11 +47,11 @@ pub(crate) fn send(
             let mut lines = reader.new_lines(names, selection.with_one_more());
             if lines.len() > selection.count {
                 lines.pop_front();
-                lines.extend(gap_if_truncated.map(line_of));
+                lines.extend(gap_if_truncated.map(format_gap));
             }
             send_lines(lines, send)?;
         }
-        if !request.follows || has_ended() {
+        if !request.follows || should_stop() {
             return Ok(());
         }
         // Close the files that were deleted.
@@ -66,7 +67,7 @@ fn send_lines(lines: VecDeque<String>, send: SendData<'_>) -> Result<()> {
     text.as_bytes().chunks(PIECE_BYTES).try_for_each(|piece| send(piece, 0))
 }
 
-fn line_of(gap: LogGap) -> String {
+fn format_gap(gap: LogGap) -> String {
     serde_json::to_string(&gap)
         .expect("the gap is later than the requested time, which is after 1970")
 }
@@ -74,7 +75,8 @@ fn line_of(gap: LogGap) -> String {
 /// Returns a [`LogGap`] if the log does not reach back to the requested `since` time.
 fn initial_gap(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
     let since = request.since?;
-    let time = log_files(data).iter().find_map(|name| tail::first_time(data.open(name).ok()?))?;
+    let time =
+        log_files(data).iter().find_map(|name| tail::first_timestamp(data.open(name).ok()?))?;
     (time > since).then_some(LogGap::BeginsLater { time })
 }
 
@@ -90,8 +92,8 @@ impl Reader<'_> {
         let mut lines = VecDeque::new();
         // Start with the newest file, so that older ones can often be skipped.
         for name in names.iter().rev() {
-            let still_wanted = Selection { count: selection.count - lines.len(), ..selection };
-            let older = self.read(name, still_wanted).unwrap_or_default();
+            let remaining = Selection { count: selection.count - lines.len(), ..selection };
+            let older = self.read(name, remaining).unwrap_or_default();
             for line in older.into_iter().rev() {
                 lines.push_front(line);
             }
@@ -125,14 +127,14 @@ mod tests {
     fn read(
         directory: &tempfile::TempDir,
         request: ReadLogs,
-        has_ended: impl Fn() -> bool,
+        should_stop: impl Fn() -> bool,
     ) -> String {
         let mut text = Vec::new();
         let mut collect = |bytes: &[u8], _| {
             text.extend_from_slice(bytes);
             Ok(())
         };
-        send(&Dir::at(directory.path()), &request, &mut collect, has_ended).unwrap();
+        send(&Dir::at(directory.path()), &request, &mut collect, should_stop).unwrap();
         String::from_utf8(text).unwrap()
     }
 
@@ -189,8 +191,8 @@ mod tests {
             read(&directory, request, || true)
         };
         assert_eq!(since(30, 3), format!("panic\n{c}of c\n{d}"));
-        assert_eq!(since(30, 1), format!("panic\n{d}{}\n", line_of(LogGap::OverLimit)));
-        let late = line_of(LogGap::BeginsLater { time: time(10) });
+        assert_eq!(since(30, 1), format!("panic\n{d}{}\n", format_gap(LogGap::OverLimit)));
+        let late = format_gap(LogGap::BeginsLater { time: time(10) });
         assert_eq!(since(9, 50), format!("{late}\npanic\n{a}of a\n{b}{c}of c\n{d}"));
     }
 
@@ -201,7 +203,7 @@ mod tests {
         let flood_once =
             || path.exists() || fs::write(&path, "x\n".repeat(NEW_LINES_MAX + 1)).is_err();
         let text = read(&directory, ReadLogs { follows: true, ..ReadLogs::default() }, flood_once);
-        assert_eq!(text.lines().last(), Some(&*line_of(LogGap::Flood)));
+        assert_eq!(text.lines().last(), Some(&*format_gap(LogGap::Flood)));
     }
 
     #[test]

@@ -45,13 +45,13 @@ fn connect(target: &Target) -> Connection {
 fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     let (mut took_us, mut stream) = (u64::MAX, None);
     for _ in 0..target.attempts.max(1) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         stream = match TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT) {
             Ok(stream) => Some(stream),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => None,
             Err(_) => return Connection::Blocked,
         };
-        took_us = took_us.min(began.elapsed().as_micros() as u64);
+        took_us = took_us.min(started_at.elapsed().as_micros() as u64);
     }
     match stream {
         Some(stream) if target.reads_status => {

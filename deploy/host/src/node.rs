@@ -39,7 +39,7 @@ pub(crate) fn request(site: &Site, request: &AgentRequest) -> Result<Option<Agen
 /// Sends a request to the agent and returns its report, or `None` if neither an agent nor a node is
 /// running. Fails if a process is using the data without an agent, for example after `deploy_dir`
 /// was changed.
-pub(crate) fn report(site: &Site, sent: &AgentRequest) -> Result<Option<Report>> {
+pub(crate) fn request_report(site: &Site, sent: &AgentRequest) -> Result<Option<Report>> {
     let poll = Poll::within(PROCESS_GRACE_PERIOD, POLL_INTERVAL);
     loop {
         if let Some(response) = request(site, sent)? {
@@ -70,7 +70,7 @@ fn pid_using_data(site: &Site) -> Option<u32> {
     site.as_node(|| Ok(find())).ok()?
 }
 
-pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
+pub(crate) fn running_process(site: &Site) -> Result<Option<Running>> {
     Ok(request(site, &AgentRequest::Report)?.and_then(|response| response.report.node))
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn run_binary(
     arguments: &[impl AsRef<str>],
     timeout: Duration,
 ) -> Result<Output> {
-    let mut command = command(site, running(site)?.as_ref())?;
+    let mut command = command(site, running_process(site)?.as_ref())?;
     command.args(arguments.iter().map(AsRef::as_ref));
     site.as_node(|| process::run(&mut command, "", timeout))
 }
@@ -131,16 +131,16 @@ pub(crate) fn download(
     arguments: &[String],
     send: SendData<'_>,
 ) -> Result<Downloaded> {
-    let mut command = command(site, running(site)?.as_ref())?;
-    let doing = "read the file from paxos-node";
+    let mut command = command(site, running_process(site)?.as_ref())?;
+    let action = "read the file from paxos-node";
     site.as_node(|| {
-        let stderr_file = process::in_memory("").cannot(doing)?;
+        let stderr_file = process::memory_file("").cannot(action)?;
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child =
-            command.stderr(stderr_file.try_clone().cannot(doing)?).spawn().cannot(doing)?;
+            command.stderr(stderr_file.try_clone().cannot(action)?).spawn().cannot(action)?;
         // On an error the pipe is closed, which makes the child exit.
         let sent = send_file(BufReader::new(child.stdout.take().expect("stdout was piped")), send);
-        let status = process::code_of(child.wait().cannot(doing)?);
+        let status = process::shell_exit_code(child.wait().cannot(action)?);
         let mut stderr_bytes = vec![0; 4096];
         let length = stderr_file.read_at(&mut stderr_bytes, 0).unwrap_or(0);
         let stderr = String::from_utf8_lossy(&stderr_bytes[..length]).into_owned();
@@ -155,21 +155,21 @@ pub(crate) fn download(
 /// Reads a JSON header line, the file contents, and a line with the digest. Passes the contents to
 /// `send` in pieces.
 fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
-    let doing = "read the file from paxos-node";
+    let action = "read the file from paxos-node";
     let (mut head, mut digest) = (String::new(), String::new());
-    (&mut from).take(LINE_BYTES_MAX).read_line(&mut head).cannot(doing)?;
-    let head_json: serde_json::Value = serde_json::from_str(&head).cannot(doing)?;
+    (&mut from).take(LINE_BYTES_MAX).read_line(&mut head).cannot(action)?;
+    let head_json: serde_json::Value = serde_json::from_str(&head).cannot(action)?;
     let Some(total_bytes) = head_json["bytes"].as_u64() else {
         return fail("paxos-node did not report the length of the file");
     };
     let (mut buffer, mut bytes_left) = (vec![0; PIECE_BYTES], total_bytes);
     while bytes_left > 0 {
         let piece = &mut buffer[..bytes_left.min(PIECE_BYTES as u64) as usize];
-        from.read_exact(piece).cannot(doing)?;
+        from.read_exact(piece).cannot(action)?;
         send(piece, total_bytes)?;
         bytes_left -= piece.len() as u64;
     }
-    from.take(LINE_BYTES_MAX).read_line(&mut digest).cannot(doing)?;
+    from.take(LINE_BYTES_MAX).read_line(&mut digest).cannot(action)?;
     Ok(Downloaded { head, digest: digest.trim().to_owned() })
 }
 
@@ -184,7 +184,7 @@ pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> 
     // Only root needs the ownership check. The node's account skips it, because it is already
     // running a binary from this directory.
     if site.is_root() {
-        site.pin()?;
+        site.reopen_deploy_dir()?;
     }
     let output = run_binary(&site, arguments, Duration::from_secs(3600))?;
     // The node's account controls this output, so replace terminal control characters.

@@ -24,7 +24,7 @@ const SYNC_TIME_BUDGET: Duration = Duration::from_secs(20);
 /// Checks this host's ports, limits and disks. Measures fsync latency only on the data disk.
 pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> Result<Probe> {
     let lowest_port = read_system_file("/proc/sys/net/ipv4/ip_unprivileged_port_start");
-    let node_pid = node::running(site)?.map(|node| node.pid);
+    let node_pid = node::running_process(site)?.map(|node| node.pid);
     let mut probe = Probe {
         machine_id: read_system_file("/etc/machine-id").trim().to_owned(),
         ports: ports
@@ -35,7 +35,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         is_listen_address_missing: TcpListener::bind((*listen, 0))
             .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable),
         nofile: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
-        nofile_of_node: node_pid.and_then(nofile_of),
+        node_nofile: node_pid.and_then(open_file_limit),
         kills_user_processes: kills_user_processes(),
         is_denied_by_cron: boot::has_cron() && !boot::may_have_crontab(site),
         is_data_copy_on_write: storage::is_copy_on_write(&site.data.path),
@@ -77,25 +77,25 @@ pub(crate) fn can_run_program(site: &Site, program: &str) -> Result<bool> {
 fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     file.write_all_at(&BLOCK.repeat(count), 0)?;
     file.sync_all()?;
-    let (began, mut syncs_us) = (Instant::now(), Vec::new());
-    while syncs_us.len() < count && began.elapsed() < SYNC_TIME_BUDGET {
-        let write_began = Instant::now();
+    let (started_at, mut syncs_us) = (Instant::now(), Vec::new());
+    while syncs_us.len() < count && started_at.elapsed() < SYNC_TIME_BUDGET {
+        let write_started_at = Instant::now();
         file.write_all_at(&BLOCK, (syncs_us.len() * BLOCK.len()) as u64)?;
         file.sync_data()?;
-        syncs_us.push(write_began.elapsed().as_micros() as u64);
+        syncs_us.push(write_started_at.elapsed().as_micros() as u64);
     }
     Ok(syncs_us)
 }
 
 /// Returns which process, if any, is listening on an address that conflicts with `wanted`.
 fn port_use(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
-    let clashes = |other: &SocketAddr| {
+    let conflicts = |other: &SocketAddr| {
         let [own, theirs] = [wanted.ip(), other.ip().to_canonical()];
         other.port() == wanted.port()
             && (own == theirs || own.is_unspecified() || theirs.is_unspecified())
     };
     let mut listeners = network::listeners().into_iter();
-    let Some((_, inode)) = listeners.find(|(address, _)| clashes(address)) else {
+    let Some((_, inode)) = listeners.find(|(address, _)| conflicts(address)) else {
         return PortUse::Free;
     };
     let socket = PathBuf::from(format!("socket:[{inode}]"));
@@ -114,7 +114,7 @@ fn port_use(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
 }
 
 /// Returns the process's hard limit on open files. The node raises its soft limit to this value.
-fn nofile_of(pid: u32) -> Option<u64> {
+fn open_file_limit(pid: u32) -> Option<u64> {
     let limits = read_system_file(format!("/proc/{pid}/limits"));
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().nth(1)?.parse().ok()
@@ -122,9 +122,9 @@ fn nofile_of(pid: u32) -> Option<u64> {
 
 /// Returns whether systemd kills an account's processes at logout.
 fn kills_user_processes() -> bool {
-    let parts = fs::read_dir("/etc/systemd/logind.conf.d").into_iter().flatten().flatten();
+    let drop_ins = fs::read_dir("/etc/systemd/logind.conf.d").into_iter().flatten().flatten();
     let mut files =
-        parts.map(|part| part.path()).chain([Path::new("/etc/systemd/logind.conf").into()]);
+        drop_ins.map(|entry| entry.path()).chain([Path::new("/etc/systemd/logind.conf").into()]);
     files.any(|file| {
         read_system_file(file)
             .lines()

@@ -59,7 +59,7 @@ pub(crate) fn is_installed(program: &str) -> bool {
 }
 
 /// Runs a system tool and returns its stdout. Fails on a nonzero exit status.
-pub(crate) fn tool(command: &mut Command, input: &str) -> Result<String> {
+pub(crate) fn run_tool(command: &mut Command, input: &str) -> Result<String> {
     let output = run(command, input, TOOL_TIMEOUT)?;
     check_success(command, output)
 }
@@ -88,12 +88,12 @@ pub fn excerpt(output: &str, count: usize) -> String {
 /// Runs a command to completion. On timeout, kills its process group and fails. Does not wait for
 /// background processes that the command leaves behind.
 pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration) -> Result<Output> {
-    let doing = format!("run {}", command.get_program().display());
-    let stdin = in_memory(input).cannot(&doing)?;
+    let action = format!("run {}", command.get_program().display());
+    let stdin = memory_file(input).cannot(&action)?;
     command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
     detach(command);
-    let mut child = command.spawn().cannot(&doing)?;
-    let outcome = collect(&mut child, timeout);
+    let mut child = command.spawn().cannot(&action)?;
+    let outcome = collect_output(&mut child, timeout);
     if outcome.is_err() {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     }
@@ -108,19 +108,19 @@ pub(crate) fn detach(command: &mut Command) {
 }
 
 /// Reads stdout and stderr until the child exits, polling less often while there is no output.
-fn collect(child: &mut Child, timeout: Duration) -> Result<Output> {
-    let doing = "read the output of a command";
+fn collect_output(child: &mut Child, timeout: Duration) -> Result<Output> {
+    let action = "read the output of a command";
     let stdout = OwnedFd::from(child.stdout.take().expect("stdout was piped"));
     let stderr = OwnedFd::from(child.stderr.take().expect("stderr was piped"));
     let mut streams = [stdout, stderr].map(|pipe| (File::from(pipe), Vec::new()));
     for (pipe, _) in &streams {
-        fcntl_setfl(pipe, OFlags::NONBLOCK).cannot(doing)?;
+        fcntl_setfl(pipe, OFlags::NONBLOCK).cannot(action)?;
     }
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut pause = Duration::ZERO;
     loop {
         // Check for exit before reading, so that the output of an exited child is complete.
-        let exit_status = child.try_wait().cannot(doing)?;
+        let exit_status = child.try_wait().cannot(action)?;
         for (pipe, text) in &mut streams {
             let length_before = text.len();
             // An error means that the pipe is currently empty.
@@ -139,12 +139,12 @@ fn collect(child: &mut Child, timeout: Duration) -> Result<Output> {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         if let Some(status) = exit_status {
             return Ok(Output {
-                status: code_of(status),
+                status: shell_exit_code(status),
                 stdout: text(stdout),
                 stderr: text(stderr),
             });
         }
-        if began.elapsed() > timeout {
+        if started_at.elapsed() > timeout {
             let output = excerpt(&text(stderr), 4);
             return fail(format!(
                 "the command took longer than {timeout:?}, so it was stopped\n{output}"
@@ -157,7 +157,7 @@ fn collect(child: &mut Child, timeout: Duration) -> Result<Output> {
 
 /// Returns an anonymous in-memory file. Unlike a pipe, it holds any amount of data without a
 /// reader.
-pub(crate) fn in_memory(text: &str) -> std::io::Result<File> {
+pub(crate) fn memory_file(text: &str) -> std::io::Result<File> {
     let mut file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
     file.write_all(text.as_bytes())?;
     file.rewind()?;
@@ -165,7 +165,7 @@ pub(crate) fn in_memory(text: &str) -> std::io::Result<File> {
 }
 
 /// Returns the exit code, or 128 plus the signal number if the process was killed, as a shell does.
-pub(crate) fn code_of(status: ExitStatus) -> i32 {
+pub(crate) fn shell_exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn tool_error_quotes_the_first_and_last_lines_of_output() {
         let failure =
-            tool(command("sh").args(["-c", "echo cause; seq 99; exit 2"]), "").unwrap_err();
+            run_tool(command("sh").args(["-c", "echo cause; seq 99; exit 2"]), "").unwrap_err();
         let output = failure.to_string();
         assert!(
             output.starts_with("cause\n1\n2\n...\n92\n") && output.contains("\n99\n"),

@@ -97,7 +97,7 @@ requests! {
     TestReboot -> (), needs_lock: false;
     AppendAudit -> (), needs_lock: false;
 
-    ShowLock -> Option<Held>, needs_lock: false;
+    ShowLock -> Option<LockStatus>, needs_lock: false;
     TestLock -> (), needs_lock: false;
     TakeLock -> (), needs_lock: false;
     RenewLock -> (), needs_lock: true;

@@ -11,12 +11,12 @@ use crate::{installation, process};
 const REBOOT_COMMAND: &str = "reboot";
 
 /// Fails if this account cannot reboot the host.
-pub(crate) fn test(site: &Site) -> Result<()> {
+pub(crate) fn ensure_can_reboot(site: &Site) -> Result<()> {
     if !process::is_installed(REBOOT_COMMAND) {
         return fail(format!("the host has no {REBOOT_COMMAND} command"));
     }
     // With `-l`, sudo only checks whether the command is allowed.
-    if !site.is_root() && site.owner.tool(&["sudo", "-n", "-l", REBOOT_COMMAND], "").is_err() {
+    if !site.is_root() && site.owner.run_tool(&["sudo", "-n", "-l", REBOOT_COMMAND], "").is_err() {
         return fail(format!(
             "the node is installed under the account {0}, which is not allowed to reboot the host. \
              To allow it, add this line to /etc/sudoers: {0} ALL=(root) NOPASSWD: /usr/sbin/reboot",
@@ -37,7 +37,7 @@ pub(crate) fn run(site: &Site, timeout: Duration) -> Result<()> {
     installation::stop_agent(site)?;
     let command_line: &[&str] =
         if site.is_root() { &[REBOOT_COMMAND] } else { &["sudo", "-n", REBOOT_COMMAND] };
-    let failure = site.owner.tool(command_line, "").err().unwrap_or_else(|| {
+    let failure = site.owner.run_tool(command_line, "").err().unwrap_or_else(|| {
         std::thread::sleep(timeout);
         Failure::Other(format!("the host did not shut down within {timeout:?}"))
     });

@@ -85,8 +85,8 @@ fn watch_for_disconnect() {
     while unsafe { libc::poll(&mut stdin, 1, -1) } < 0 {}
     IS_DISCONNECTED.store(true, Ordering::Relaxed);
     if let Some(lock) = &*held_lock() {
-        let is_ending = true;
-        lock.write_holder(is_ending);
+        let is_releasing = true;
+        lock.write_holder(is_releasing);
     }
 }
 
@@ -116,7 +116,7 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
     // two may run with the login account's privileges, and access none of the node's files.
     if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_))
     {
-        site.pin()?;
+        site.reopen_deploy_dir()?;
     }
     if request.needs_lock() && !held_lock().as_ref().is_some_and(|lock| lock.is_valid(&site.deploy))
     {
@@ -125,88 +125,107 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
     let timeout = request.timeout();
     let send = &mut send_data;
     match request {
-        AnyRequest::ReadSurvey(it) => done(it, |it| survey::read(site, &it)),
+        AnyRequest::ReadSurvey(it) => respond_with(it, |it| survey::read(site, &it)),
         AnyRequest::ReadStatus(it) => {
-            done(it, |_| node::status(site, node::running(site)?.as_ref()))
+            respond_with(it, |_| node::status(site, node::running_process(site)?.as_ref()))
         }
-        AnyRequest::ReadFile(it) => done(it, |it| site.deploy.read(it.0.name())),
-        AnyRequest::ReadAudit(it) => done(it, |it| send_audit(site, it.lines)),
-        AnyRequest::ReadLogs(it) => done(it, |it| match site.node {
+        AnyRequest::ReadFile(it) => respond_with(it, |it| site.deploy.read(it.0.name())),
+        AnyRequest::ReadAudit(it) => respond_with(it, |it| send_audit(site, it.lines)),
+        AnyRequest::ReadLogs(it) => respond_with(it, |it| match site.node {
             Some(_) if site.data.path.exists() => site.as_node(|| {
                 logs::send(&site.data, &it, send, || IS_DISCONNECTED.load(Ordering::Relaxed))
             }),
             _ => send(b"nothing is installed here\n", 0),
         }),
-        AnyRequest::ReadItem(it) => done(it, |it| bundle::read(site, &it.0)),
-        AnyRequest::ReadClock(it) => done(it, |_| Ok(jiff::Timestamp::now().as_millisecond())),
-        AnyRequest::RunProbe(it) => done(it, |it| probe::run(site, &it)),
-        AnyRequest::FindProgram(it) => done(it, |it| probe::can_run_program(site, &it.0)),
-        AnyRequest::Connect(it) => done(it, |it| {
+        AnyRequest::ReadItem(it) => respond_with(it, |it| bundle::read(site, &it.0)),
+        AnyRequest::ReadClock(it) => {
+            respond_with(it, |_| Ok(jiff::Timestamp::now().as_millisecond()))
+        }
+        AnyRequest::RunProbe(it) => respond_with(it, |it| probe::run(site, &it)),
+        AnyRequest::FindProgram(it) => respond_with(it, |it| probe::can_run_program(site, &it.0)),
+        AnyRequest::Connect(it) => respond_with(it, |it| {
             let listeners = network::listeners().into_iter().map(|(address, _)| address).collect();
             Ok(Reachability { connections: network::connect_all(&it.0), listeners })
         }),
-        AnyRequest::Exec(it) => done(it, |it| exec(site, &it)),
-        AnyRequest::AskNode(it) => {
-            done(it, |it| node::run_binary(site, &it.arguments, Duration::from_secs(it.seconds)))
+        AnyRequest::Exec(it) => respond_with(it, |it| exec(site, &it)),
+        AnyRequest::AskNode(it) => respond_with(it, |it| {
+            node::run_binary(site, &it.arguments, Duration::from_secs(it.seconds))
+        }),
+        AnyRequest::Download(it) => {
+            respond_with(it, |it| node::download(site, &it.arguments, send))
         }
-        AnyRequest::Download(it) => done(it, |it| node::download(site, &it.arguments, send)),
-        AnyRequest::Bootstrap(it) => done(it, |it| install::bootstrap(site, &it)),
-        AnyRequest::TestReboot(it) => done(it, |_| reboot::test(site)),
-        AnyRequest::AppendAudit(it) => done(it, |it| install::append_audit(site, &it.0)),
+        AnyRequest::Bootstrap(it) => respond_with(it, |it| install::bootstrap(site, &it)),
+        AnyRequest::TestReboot(it) => respond_with(it, |_| reboot::ensure_can_reboot(site)),
+        AnyRequest::AppendAudit(it) => respond_with(it, |it| install::append_audit(site, &it.0)),
 
-        AnyRequest::ShowLock(it) => done(it, |_| lock::show(&site.deploy)),
-        AnyRequest::TestLock(it) => done(it, |_| test_lock(site)),
-        AnyRequest::TakeLock(it) => done(it, |it| {
+        AnyRequest::ShowLock(it) => respond_with(it, |_| lock::current_holder(&site.deploy)),
+        AnyRequest::TestLock(it) => respond_with(it, |_| test_lock(site)),
+        AnyRequest::TakeLock(it) => respond_with(it, |it| {
             install::create_deploy_dir(site)?;
             held_lock().take();
             let lock = Lock::take(&site.deploy, it.0)?;
             *held_lock() = Some(lock);
             Ok(())
         }),
-        AnyRequest::RenewLock(it) => done(it, |_| Ok(())),
-        AnyRequest::ReleaseLock(it) => done(it, |_| {
+        AnyRequest::RenewLock(it) => respond_with(it, |_| Ok(())),
+        AnyRequest::ReleaseLock(it) => respond_with(it, |_| {
             held_lock().take();
             Ok(())
         }),
-        AnyRequest::BreakLock(it) => done(it, |_| site.deploy.remove(layout::LOCK)),
+        AnyRequest::BreakLock(it) => respond_with(it, |_| site.deploy.remove(layout::LOCK)),
 
-        AnyRequest::Put(it) => done(it, |Put { place, digest, .. }| match place {
+        AnyRequest::Put(it) => respond_with(it, |Put { place, digest, .. }| match place {
             PutTarget::Release => install::put_release(site, payload, &digest),
             PutTarget::Backup => data::put_backup(site, payload, &digest, timeout),
             PutTarget::RecoveredLog { id } => data::put_log(site, id, payload, &digest),
         }),
         AnyRequest::WriteFile(it) => {
-            done(it, |it| install::write_file(site, it.file, it.text.as_deref()))
+            respond_with(it, |it| install::write_file(site, it.file, it.text.as_deref()))
         }
-        AnyRequest::WriteSettings(it) => done(it, |it| install::write_settings(site, &it.0)),
+        AnyRequest::WriteSettings(it) => {
+            respond_with(it, |it| install::write_settings(site, &it.0))
+        }
         AnyRequest::WriteAccess(it) => {
-            done(it, |it| install::write_access(site, &it.text, it.reloads))
+            respond_with(it, |it| install::write_access(site, &it.text, it.reloads))
         }
-        AnyRequest::WriteBackupJob(it) => done(it, |it| install::write_backup_job(site, it)),
+        AnyRequest::WriteBackupJob(it) => {
+            respond_with(it, |it| install::write_backup_job(site, it))
+        }
         AnyRequest::WriteAlertSecrets(it) => {
-            done(it, |it| install::write_alert_secrets(site, it.0))
+            respond_with(it, |it| install::write_alert_secrets(site, it.0))
         }
-        AnyRequest::SetUp(it) => done(it, |it| install::set_up(site, it.0)),
-        AnyRequest::Select(it) => done(it, |it| supervisor::select(site, it.0)),
-        AnyRequest::Start(it) => done(it, |it| supervisor::start(site, it)),
-        AnyRequest::Confirm(it) => done(it, |it| supervisor::confirm(site, &it.0)),
-        AnyRequest::Undo(it) => done(it, |it| supervisor::undo(site, &it.0)),
-        AnyRequest::Stop(it) => done(it, |_| supervisor::stop(site)),
-        AnyRequest::Hold(it) => done(it, |_| supervisor::hold(site)),
-        AnyRequest::KeepStopped(it) => done(it, |_| supervisor::keep_stopped(site)),
-        AnyRequest::Reboot(it) => done(it, |it| reboot::run(site, Duration::from_secs(it.seconds))),
-        AnyRequest::Format(it) => done(it, |_| data::format(site)),
-        AnyRequest::SkipRequest(it) => done(it, |it| data::skip_request(site, &it.position)),
-        AnyRequest::Retire(it) => done(it, |it| data::retire(site, &it)),
-        AnyRequest::SetAside(it) => done(it, |it| data::set_aside(site, it.backup.as_deref())),
-        AnyRequest::ClearRecovery(it) => done(it, |it| data::clear_recovery(site, it.keeps_dir)),
-        AnyRequest::Wipe(it) => done(it, |it| data::wipe(site, &it)),
+        AnyRequest::SetUp(it) => respond_with(it, |it| install::set_up(site, it.0)),
+        AnyRequest::Select(it) => respond_with(it, |it| supervisor::select(site, it.0)),
+        AnyRequest::Start(it) => respond_with(it, |it| supervisor::start(site, it)),
+        AnyRequest::Confirm(it) => respond_with(it, |it| supervisor::confirm(site, &it.0)),
+        AnyRequest::Undo(it) => respond_with(it, |it| supervisor::undo(site, &it.0)),
+        AnyRequest::Stop(it) => respond_with(it, |_| supervisor::stop(site)),
+        AnyRequest::Hold(it) => respond_with(it, |_| supervisor::hold(site)),
+        AnyRequest::KeepStopped(it) => respond_with(it, |_| supervisor::keep_stopped(site)),
+        AnyRequest::Reboot(it) => {
+            respond_with(it, |it| reboot::run(site, Duration::from_secs(it.seconds)))
+        }
+        AnyRequest::Format(it) => respond_with(it, |_| data::format(site)),
+        AnyRequest::SkipRequest(it) => {
+            respond_with(it, |it| data::skip_request(site, &it.position))
+        }
+        AnyRequest::Retire(it) => respond_with(it, |it| data::retire(site, &it)),
+        AnyRequest::SetAside(it) => {
+            respond_with(it, |it| data::set_aside(site, it.backup.as_deref()))
+        }
+        AnyRequest::ClearRecovery(it) => {
+            respond_with(it, |it| data::clear_recovery(site, it.keeps_dir))
+        }
+        AnyRequest::Wipe(it) => respond_with(it, |it| data::wipe(site, &it)),
     }
 }
 
 /// Runs a request's handler and encodes its result as the final response frame. The signature
 /// ensures that the result has the type that `paxosctl` expects.
-fn done<R: Request>(request: R, work: impl FnOnce(R) -> Result<R::Response>) -> Result<String> {
+fn respond_with<R: Request>(
+    request: R,
+    work: impl FnOnce(R) -> Result<R::Response>,
+) -> Result<String> {
     Ok(to_line(&Frame::Done(work(request)?)))
 }
 
@@ -220,15 +239,15 @@ fn send_data(bytes: &[u8], total_bytes: u64) -> Result<()> {
 
 fn write_all(parts: &[&[u8]]) -> Result<()> {
     let mut stdout = io::stdout().lock();
-    let written = parts.iter().try_for_each(|part| stdout.write_all(part));
-    written.and_then(|()| stdout.flush()).cannot("respond to paxosctl")
+    let write_result = parts.iter().try_for_each(|part| stdout.write_all(part));
+    write_result.and_then(|()| stdout.flush()).cannot("respond to paxosctl")
 }
 
 /// Sends the last `lines` lines of the audit log to `paxosctl`.
 fn send_audit(site: &Site, lines: usize) -> Result<()> {
     let text = match site.deploy.read_tail(layout::AUDIT, AUDIT_BYTES_MAX) {
         Err(error) if is_missing(&error) => return Ok(()),
-        text => text.cannot(site.deploy.doing("read", layout::AUDIT))?,
+        text => text.cannot(site.deploy.describe_action("read", layout::AUDIT))?,
     };
     last_lines(&text, lines)
         .as_bytes()
@@ -239,8 +258,8 @@ fn send_audit(site: &Site, lines: usize) -> Result<()> {
 /// Fails if the lock file cannot be written. Creates nothing. If the lock file already exists, the
 /// check passes even on a full disk, so that the node can still be stopped.
 fn test_lock(site: &Site) -> Result<()> {
-    let creates = false;
-    match lock::open(&site.deploy, creates) {
+    let should_create = false;
+    match lock::open(&site.deploy, should_create) {
         Ok(_) => Ok(()),
         Err(error) if is_missing(&error) && !site.deploy.is_missing() => {
             diagnosis::try_to_write(site, Directory::Deploy, |_| Ok(()))
@@ -248,7 +267,7 @@ fn test_lock(site: &Site) -> Result<()> {
         Err(error) => {
             diagnosis::ensure_usable(site, Directory::Deploy)?;
             if !is_missing(&error) {
-                return Err(error).cannot(site.deploy.doing("write", layout::LOCK));
+                return Err(error).cannot(site.deploy.describe_action("write", layout::LOCK));
             }
             diagnosis::try_to_write(site, Directory::Deploy, |_| Ok(()))
         }

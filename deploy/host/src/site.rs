@@ -47,7 +47,8 @@ impl Site {
     /// Determines which accounts access the deploy and data directories. If root has assigned the
     /// directories to another account, this process switches to that account.
     ///
-    /// Call this before the process starts any threads, and call [`Site::pin`] before each request.
+    /// Call this before the process starts any threads, and call [`Site::reopen_deploy_dir`] before
+    /// each request.
     pub(crate) fn enter(
         privileges: Privileges,
         deploy_dir: PathBuf,
@@ -59,8 +60,9 @@ impl Site {
             && let Some(uid) = non_root_owner(&deploy_dir, &data_dir)
         {
             let Some(account) = Account::find(&uid.to_string()) else {
-                let place = find_exposure(&deploy_dir).map_or(deploy_dir, |(place, _)| place);
-                return Err(problem(Directory::Deploy, &place, Cause::ForeignOwner));
+                let location =
+                    find_exposure(&deploy_dir).map_or(deploy_dir, |(location, _)| location);
+                return Err(directory_failure(Directory::Deploy, &location, Cause::ForeignOwner));
             };
             account.switch_to()?;
             owner = account;
@@ -80,12 +82,12 @@ impl Site {
 
     /// Reopens the deploy directory, which may have been created or removed. Rejects a directory
     /// owned by another account, because its binaries would run with this account's privileges.
-    pub(crate) fn pin(&mut self) -> Result<()> {
+    pub(crate) fn reopen_deploy_dir(&mut self) -> Result<()> {
         let (deploy, metadata) = Dir::pin(&self.deploy.path)?;
         let path = &deploy.path;
         if metadata.is_some_and(|metadata| metadata.uid() != self.owner.uid) {
             let cause = if self.is_root() { Cause::ForeignOwner } else { Cause::NotOwnedByLogin };
-            return Err(problem(Directory::Deploy, path, cause));
+            return Err(directory_failure(Directory::Deploy, path, cause));
         }
         // Root may use a directory that it owns even if another account controls a parent. That is
         // not safe if the path contains a symlink, because the other account could point it at any
@@ -93,11 +95,13 @@ impl Site {
         let is_via_symlink = deploy.opened_path().is_some_and(|real| real != *path);
         if self.is_root() && is_via_symlink && !is_path_controlled_by_root(&deploy) {
             return Err(match find_exposure(path) {
-                Some((place, Exposure::WritableByOthers)) => {
-                    problem(Directory::Deploy, &place, Cause::WritableByOthers)
+                Some((location, Exposure::WritableByOthers)) => {
+                    directory_failure(Directory::Deploy, &location, Cause::WritableByOthers)
                 }
-                Some((place, _)) => problem(Directory::Deploy, &place, Cause::ForeignOwner),
-                None => problem(Directory::Deploy, path, Cause::NotADirectory),
+                Some((location, _)) => {
+                    directory_failure(Directory::Deploy, &location, Cause::ForeignOwner)
+                }
+                None => directory_failure(Directory::Deploy, path, Cause::NotADirectory),
             });
         }
         let account_name = account_name(&deploy);
@@ -166,18 +170,19 @@ fn is_path_controlled_by_root(pinned: &Dir) -> bool {
 /// owns only a parent of the deploy directory does not count: switching to it would lock root out
 /// of its own installation.
 fn non_root_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
-    let given_to = |path| match find_exposure(path)? {
+    let assigned_owner = |path| match find_exposure(path)? {
         (_, Exposure::OwnedBy { uid }) => Some(uid),
         _ => None,
     };
-    let owner = deploy_dir.metadata().map(|found| found.uid()).ok().or_else(|| given_to(data_dir));
-    given_to(deploy_dir).filter(|uid| Some(*uid) == owner)
+    let owner =
+        deploy_dir.metadata().map(|found| found.uid()).ok().or_else(|| assigned_owner(data_dir));
+    assigned_owner(deploy_dir).filter(|uid| Some(*uid) == owner)
 }
 
-pub(crate) fn problem(directory: Directory, place: &Path, cause: Cause) -> Failure {
+pub(crate) fn directory_failure(directory: Directory, location: &Path, cause: Cause) -> Failure {
     Failure::DirectoryProblem(DirectoryProblem {
         directory,
-        location: place.display().to_string(),
+        location: location.display().to_string(),
         cause,
     })
 }

@@ -30,7 +30,8 @@ pub(crate) struct State {
     pub(crate) is_stopped: bool,
     /// True if an operator stopped this particular node with a `Hold` request. Cleared by the next
     /// `Start` or `Select`.
-    pub(crate) is_held: bool,
+    #[serde(rename = "is_held")]
+    pub(crate) is_held_stopped: bool,
     /// The agent that starts at boot.
     pub(crate) installation: Option<Installation>,
     pub(crate) boot: Boot,
@@ -129,7 +130,7 @@ impl State {
 pub(crate) fn last_data_dir(deploy: &Dir) -> Option<String> {
     let mut files = deploy.list("").ok()?;
     files.retain(|file| layout::name_of_settings(file).is_some());
-    let newest = files.iter().max_by_key(|file| deploy.modified(file))?;
+    let newest = files.iter().max_by_key(|file| deploy.modified_time(file))?;
     data_dir_in(&deploy.read(newest).ok()??)
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct Mount<'a> {
 }
 
 /// Parses a table in the format of `/etc/fstab`.
-pub(crate) fn mounts(table: &str) -> Vec<Mount<'_>> {
+pub(crate) fn parse_mounts(table: &str) -> Vec<Mount<'_>> {
     let mut found = Vec::new();
     for line in table.lines().filter(|line| !line.trim_start().starts_with('#')) {
         if let [source, target, kind, options, ..] = Vec::from_iter(line.split_whitespace())[..] {
@@ -35,23 +35,25 @@ pub(crate) fn mounts(table: &str) -> Vec<Mount<'_>> {
 
 /// Returns the mount that contains `path`. If several share a mount point, the last one is visible.
 pub(crate) fn containing_mount<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Option<&'a Mount<'a>> {
-    let above = mounts.iter().filter(|mount| path.starts_with(mount.target));
-    above.max_by_key(|mount| mount.target.components().count())
+    let ancestors = mounts.iter().filter(|mount| path.starts_with(mount.target));
+    ancestors.max_by_key(|mount| mount.target.components().count())
 }
 
 /// Returns why the files in `directory` could be lost even on a healthy host.
-pub(crate) fn volatile(directory: &Path) -> Option<Volatile> {
+pub(crate) fn volatility(directory: &Path) -> Option<Volatile> {
     let table = read_system_file("/proc/self/mounts");
-    let mounts = mounts(&table);
+    let mounts = parse_mounts(&table);
     // Also check the parent directory of each symlink in the path, because a symlink to persistent
     // storage can itself be on volatile storage.
     let symlink_parents =
         directory.ancestors().filter(|target| target.is_symlink()).filter_map(Path::parent);
-    symlink_parents.chain([directory]).find_map(|target| why_volatile(&real_path(target), &mounts))
+    symlink_parents
+        .chain([directory])
+        .find_map(|target| volatility_of_path(&real_path(target), &mounts))
 }
 
 /// Returns why a reboot or power failure can lose the files in `path`, or `None` if they are safe.
-fn why_volatile(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
+fn volatility_of_path(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
     let mount = containing_mount(path, mounts)?;
     // An overlay file system stores writes in its upper directory, so check that directory too. It
     // is not visible from inside a container.
@@ -77,7 +79,7 @@ fn is_in_memory(mount: &Mount<'_>) -> bool {
 /// overwrite a file.
 pub(crate) fn is_copy_on_write(directory: &Path) -> bool {
     let table = read_system_file("/proc/self/mounts");
-    let mounts = mounts(&table);
+    let mounts = parse_mounts(&table);
     containing_mount(&real_path(directory), &mounts)
         .is_some_and(|it| TYPES_WITH_COPY_ON_WRITE.contains(&it.kind))
 }
@@ -89,9 +91,9 @@ pub(crate) fn is_manually_mounted(directory: &Path) -> bool {
     let units = files.map(|file| file.path()).filter(|it| it.extension() == Some("mount".as_ref()));
     let units = String::from_iter(units.map(|unit| read_system_file(unit) + "\n"));
     let (table, fstab) = (read_system_file("/proc/self/mounts"), read_system_file("/etc/fstab"));
-    let mut at_boot = Vec::from_iter(mounts(&fstab).iter().map(|mount| mount.target));
+    let mut at_boot = Vec::from_iter(parse_mounts(&fstab).iter().map(|mount| mount.target));
     at_boot.extend(units.lines().filter_map(|line| line.strip_prefix("Where=")).map(Path::new));
-    is_unlisted(&real_path(directory), &mounts(&table), &at_boot)
+    is_unlisted(&real_path(directory), &parse_mounts(&table), &at_boot)
 }
 
 /// Returns whether `path` is on a disk that would not be mounted at the next boot. `at_boot` lists
@@ -121,7 +123,7 @@ mod tests {
 
     #[test]
     fn volatile_storage_is_distinguished_from_a_disk() {
-        let check = |path: &str| why_volatile(Path::new(path), &mounts(TABLE));
+        let check = |path: &str| volatility_of_path(Path::new(path), &parse_mounts(TABLE));
         for path in ["/run/paxos", "/ram", "/zram/a", "/brd/a", "/live/a"] {
             assert_eq!(check(path), Some(Volatile::InMemory), "{path}");
         }
@@ -136,14 +138,14 @@ mod tests {
     fn symlink_in_a_temporary_directory_is_volatile() {
         let directory = tempfile::tempdir_in("/tmp").unwrap();
         std::os::unix::fs::symlink("/usr", directory.path().join("link")).unwrap();
-        assert!(volatile(&directory.path().join("link/paxos")).is_some());
+        assert!(volatility(&directory.path().join("link/paxos")).is_some());
     }
 
     #[test]
     fn disk_not_mounted_at_boot_is_detected() {
         let is_unlisted = |path: &str, at_boot: &[&str]| {
             let at_boot = Vec::from_iter(at_boot.iter().map(Path::new));
-            is_unlisted(Path::new(path), &mounts(TABLE), &at_boot)
+            is_unlisted(Path::new(path), &parse_mounts(TABLE), &at_boot)
         };
         assert!(is_unlisted("/covered/a", &["/"]));
         assert!(!is_unlisted("/covered/a", &["/", "/covered/"]));

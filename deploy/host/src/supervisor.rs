@@ -7,7 +7,7 @@ use crate::agent::socket::{AgentRequest, Report, Running, TimedDeployment};
 use crate::failure::{Result, fail};
 use crate::guard::DeploymentLock;
 use crate::installation::{self, START_TIMEOUT, early_exit_error};
-use crate::node::{POLL_INTERVAL, report};
+use crate::node::{POLL_INTERVAL, request_report};
 use crate::poll::Poll;
 use crate::protocol::{
     Boot, Deployment, FailedDeployment, STOP_TIMEOUT, Start, Started, Stopped,
@@ -31,10 +31,11 @@ pub(crate) fn start(
         .as_ref()
         .map(|unconfirmed| verified_agent(site, &unconfirmed.deployment))
         .transpose()?;
-    let old_pid = report(site, &AgentRequest::Report)?.and_then(|it| it.node).map(|node| node.pid);
+    let old_pid =
+        request_report(site, &AgentRequest::Report)?.and_then(|it| it.node).map(|node| node.pid);
     State::change(&site.deploy, |state| {
         state.is_stopped = false;
-        state.is_held = false;
+        state.is_held_stopped = false;
         if unconfirmed.is_some() {
             state.allowed_unconfirmed.clone_from(&unconfirmed);
         }
@@ -50,10 +51,12 @@ pub(crate) fn start(
     // Restart an idle agent. A systemd unit's sandbox keeps the mounts it had at startup, so a data
     // directory that has appeared since then would be hidden or read-only.
     let is_idle = |report: Report| report.node.is_none() && report.old_processes.is_empty();
-    if state.boot == Boot::System && report(site, &AgentRequest::Report)?.is_some_and(is_idle) {
+    if state.boot == Boot::System
+        && request_report(site, &AgentRequest::Report)?.is_some_and(is_idle)
+    {
         installation::stop_agent(site)?;
     }
-    let has_agent = report(site, &AgentRequest::Report)?.is_some();
+    let has_agent = request_report(site, &AgentRequest::Report)?.is_some();
     let timed =
         unconfirmed.map(|unconfirmed| TimedDeployment { unconfirmed, seconds: confirm_seconds });
     let restarts = restarts && has_agent && old_pid.is_some();
@@ -62,14 +65,14 @@ pub(crate) fn start(
         unconfirmed => AgentRequest::Start { restarts, unconfirmed },
     };
     let needs_new_agent = !has_agent || unconfirmed_agent != state.installation;
-    let launched = match timed.zip(unconfirmed_agent) {
+    let launch_result = match timed.zip(unconfirmed_agent) {
         Some((timed, unconfirmed_agent)) if needs_new_agent => {
             lock.begin(&timed, &unconfirmed_agent)
         }
         _ if has_agent => Ok(()),
         _ => installation::launch(site),
     };
-    match launched.and_then(|()| await_node(site, &request)) {
+    match launch_result.and_then(|()| await_node(site, &request)) {
         Ok(Running { pid, .. }) => Ok(Started { pid, is_new: Some(pid) != old_pid }),
         Err(failure) => lock.roll_back(&failure.to_string()).and(Err(failure)),
     }
@@ -92,12 +95,12 @@ fn verified_agent(site: &Site, deployment: &Deployment) -> Result<Installation> 
             ));
         }
     }
-    installation::stored(site, deployment)
+    installation::load_stored(site, deployment)
 }
 
 /// Sends a request that starts a node, and waits until the node's process exists.
 fn await_node(site: &Site, request: &AgentRequest) -> Result<Running> {
-    let mut latest = report(site, request)?;
+    let mut latest = request_report(site, request)?;
     let mut poll = Poll::within(START_TIMEOUT, POLL_INTERVAL);
     loop {
         match latest {
@@ -116,7 +119,7 @@ fn await_node(site: &Site, request: &AgentRequest) -> Result<Running> {
         if !poll.next_try_blocking() {
             return early_exit_error(site);
         }
-        latest = report(site, &AgentRequest::Report)?;
+        latest = request_report(site, &AgentRequest::Report)?;
     }
 }
 
@@ -163,7 +166,7 @@ pub(crate) fn undo(
     unconfirmed: &UnconfirmedDeployment,
 ) -> Result<Option<FailedDeployment>> {
     let mut lock = DeploymentLock::acquire(site);
-    let response = report(site, &AgentRequest::Undo(unconfirmed.clone()));
+    let response = request_report(site, &AgentRequest::Undo(unconfirmed.clone()));
     // If this deployment also replaced the agent, restore the confirmed agent as well.
     if lock.is_pending(unconfirmed) {
         lock.roll_back_if_failed()?;
@@ -196,27 +199,28 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     // Ignore a failed write, because the node must stop even on a full disk.
     let is_recorded = !site.deploy.has(layout::STATE)
         || State::change(&site.deploy, |state| state.is_stopped = true).is_ok();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let was_unconfirmed_running = lock.abandon()?;
     let was_running = installation::stop_agent(site)? || was_unconfirmed_running;
     // Ignore errors. Without this record, the only consequence is that the operator is asked for
     // confirmation if the data later moves to another volume.
     let _ = volume::record_stop(site);
-    Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_TIMEOUT, is_recorded })
+    Ok(Stopped { was_running, was_killed: started_at.elapsed() >= STOP_TIMEOUT, is_recorded })
 }
 
 /// Stops the node, and records that an operator wants it to stay down.
 pub(crate) fn hold(site: &Site) -> Result<Stopped> {
     let mut stopped = stop(site)?;
     if site.deploy.has(layout::STATE) && stopped.is_recorded {
-        stopped.is_recorded = State::change(&site.deploy, |state| state.is_held = true).is_ok();
+        stopped.is_recorded =
+            State::change(&site.deploy, |state| state.is_held_stopped = true).is_ok();
     }
     Ok(stopped)
 }
 
 /// Prevents the agent from starting a node that is down. Fails if the node is running.
 pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
-    match node::running(site)? {
+    match node::running_process(site)? {
         Some(node) => fail(format!("paxos-node is still running as process {}", node.pid)),
         None => stop(site).map(drop),
     }
@@ -232,7 +236,7 @@ pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
         state.current = Some(deployment);
         state.previous = None;
         state.is_stopped = true;
-        state.is_held = false;
+        state.is_held_stopped = false;
     })?;
     installation::install(site, &agent)
 }

@@ -27,7 +27,7 @@ const BAD_SETTINGS: i32 = 78;
 /// Collects what is installed, what is running, and what the data directory contains.
 pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let deploy = &site.deploy;
-    let mut report = node::report(site, &AgentRequest::Report)?;
+    let mut report = node::request_report(site, &AgentRequest::Report)?;
     // Read `state.json` after querying the agent, so that a concurrent confirmation is not missed:
     // confirming writes the file before the agent stops reporting the deployment as unconfirmed.
     let state = State::read(deploy)?;
@@ -47,7 +47,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         _ => (state.current.as_ref(), &state.previous),
     };
     let read_settings = |name: &str| deploy.read(&layout::settings(name));
-    let own_digest = installation::own_digest()?;
+    let own_digest = installation::own_binary_digest()?;
     let mut survey = Survey {
         arch: std::env::consts::ARCH.to_owned(),
         machine: Machine::current(),
@@ -63,12 +63,12 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
             environment: deploy.digest(layout::BACKUP_ENVIRONMENT),
         },
         alert_secrets_digest: deploy.digest(layout::ALERT_SECRETS),
-        supervisor: supervisor(site, &state, report.as_ref(), request),
+        supervisor: describe_supervisor(site, &state, report.as_ref(), request),
         data_volume: volume::compare(site, &state),
         data_disk: diagnosis::disk_space(&site.data.path),
         problems: diagnosis::find_problems(site),
-        volatile_deploy_dir: storage::volatile(&deploy.path),
-        volatile_data_dir: storage::volatile(&site.data.path),
+        volatile_deploy_dir: storage::volatility(&deploy.path),
+        volatile_data_dir: storage::volatility(&site.data.path),
         has_orphaned_boot_entry: !deploy.has(layout::BINARY) && boot::has_entry(site),
         ..Survey::default()
     };
@@ -87,12 +87,12 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     for name in [layout::INVENTORY, layout::PRESET, layout::WIPING, layout::COMPANION] {
         survey.digests.extend(deploy.digest(name).map(|digest| (name.to_owned(), digest)));
     }
-    if let Some(members) = members(site)? {
+    if let Some(members) = read_members(site)? {
         survey.digests.insert(layout::MEMBERS.to_owned(), digest::of_bytes(members.as_bytes()));
         let id_in_line = |line: &str| line.strip_prefix("id = ")?.trim().parse::<u32>().ok();
         survey.member_ids = members.lines().filter_map(id_in_line).collect();
     }
-    survey.process = running.and_then(|node| process(site, node, &survey.releases));
+    survey.process = running.and_then(|node| describe_process(site, node, &survey.releases));
     if let StatusResponse::Text(json) = node::status(site, running)? {
         survey.status = Some(json);
     }
@@ -112,7 +112,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     if is_release_intact && matches!(survey.data.content, Data::Identity(_)) {
         // `paxos-node crashes` loads the settings first, just like a normal start, so it also
         // reveals invalid settings.
-        match data::crashes(site) {
+        match data::crash_report(site) {
             Ok(Output { status: 0, stdout, .. }) => survey.crashes = Some(stdout),
             Ok(Output { status: BAD_SETTINGS, .. }) => survey.rejects_settings = true,
             _ => {}
@@ -153,24 +153,24 @@ fn intact_releases(site: &Site) -> Result<Vec<String>> {
             && site.deploy.join(&file).metadata().is_ok_and(is_executable)
             && site.deploy.binary_digest(&file).is_some_and(|digest| digest.starts_with(name))
     });
-    names.sort_by_key(|name| site.deploy.modified(&layout::release(name)));
+    names.sort_by_key(|name| site.deploy.modified_time(&layout::release(name)));
     Ok(names)
 }
 
 /// Returns `members.toml` from the deploy directory, falling back to the node's copy in the data
 /// directory.
-fn members(site: &Site) -> Result<Option<String>> {
+fn read_members(site: &Site) -> Result<Option<String>> {
     let own_copy = || site.as_node(|| site.data.read(layout::MEMBERS)).ok().flatten();
     Ok(site.deploy.read(layout::MEMBERS)?.or_else(own_copy))
 }
 
 /// Describes the running node. The release name is derived from the digest of the binary that is
 /// actually running. Returns `None` if the process has exited since the agent reported it.
-fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Process> {
+fn describe_process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Process> {
     let Running { pid, deployment, uptime_seconds, .. } = node.clone();
     let installed = site.deploy.path.join(layout::release(&deployment.release));
     let binary = format!("/proc/{pid}/exe");
-    let name_of_binary = || {
+    let binary_name = || {
         if intact_releases.contains(&deployment.release)
             && is_same_file(&installed, Path::new(&binary))
         {
@@ -182,13 +182,13 @@ fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Pr
             Err(_) => Some(NO_RELEASE.to_owned()),
         })
     };
-    let release = site.as_node(name_of_binary).ok()??;
+    let release = site.as_node(binary_name).ok()??;
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
 /// Describes how the node is currently supervised. [`describe_agent`] fills in the remaining
 /// fields.
-fn supervisor(
+fn describe_supervisor(
     site: &Site,
     state: &State,
     report: Option<&Report>,
@@ -198,10 +198,10 @@ fn supervisor(
     let running = report.and_then(|report| report.node.as_ref());
     SupervisorState {
         available_boot,
-        limits_memory: boot::limits_memory(site, available_boot),
+        can_limit_memory: boot::can_limit_memory(site, available_boot),
         is_agent_running: report.is_some(),
         is_stopped: state.is_stopped,
-        is_held: state.is_held,
+        is_held_stopped: state.is_held_stopped,
         can_start_alongside: report.is_some_and(|report| report.can_start_alongside),
         draining_count: report
             .map_or(0, |it| it.old_processes.iter().filter(|it| !it.is_stopping).count()),
@@ -220,7 +220,7 @@ fn describe_agent(
     supervisor: &mut SupervisorState,
 ) {
     let Some(installed) = &state.installation else { return };
-    let stored = current.and_then(|current| installation::stored(site, current).ok());
+    let stored = current.and_then(|current| installation::load_stored(site, current).ok());
     supervisor.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
     // The confirmed agent may not be installed yet, if a power failure occurred between the
     // confirmation and the installation.

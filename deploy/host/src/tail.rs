@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 /// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 16 << 10;
 /// A file's mtime may be this much earlier than the timestamp of its last line.
-const FILE_TIME_ERROR: Duration = Duration::from_secs(2);
+const MTIME_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// The last `count` lines that contain `grep` and are not older than `since`.
 #[derive(Clone, Copy)]
@@ -52,7 +52,7 @@ impl Tail {
         let modified = metadata.modified()?;
         let age = since.and_then(|since| since.duration_since(modified).ok());
         // Skip the file if no lines are wanted, or if it was last written before `since`.
-        if count == 0 || age.is_some_and(|age| age > FILE_TIME_ERROR) {
+        if count == 0 || age.is_some_and(|age| age > MTIME_TOLERANCE) {
             self.position = metadata.len();
             return Ok(lines);
         }
@@ -68,7 +68,7 @@ impl Tail {
             let text = String::from_utf8_lossy(&line);
             let text = text.trim_end_matches('\n');
             if let Some(earliest) = since
-                && let Some(time) = time_of(text)
+                && let Some(time) = parse_timestamp(text)
             {
                 if time < earliest {
                     lines.clear();
@@ -89,11 +89,11 @@ impl Tail {
 }
 
 /// Returns the first timestamp in the file.
-pub(crate) fn first_time(file: File) -> Option<SystemTime> {
+pub(crate) fn first_timestamp(file: File) -> Option<SystemTime> {
     let lines = BufReader::new(file.take(LINE_BYTES_MAX)).lines();
-    lines.map_while(Result::ok).find_map(|line| time_of(&line))
+    lines.map_while(Result::ok).find_map(|line| parse_timestamp(&line))
 }
 
-fn time_of(line: &str) -> Option<SystemTime> {
+fn parse_timestamp(line: &str) -> Option<SystemTime> {
     line.split(' ').next()?.parse::<jiff::Timestamp>().ok()?.try_into().ok()
 }

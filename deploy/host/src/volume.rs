@@ -18,17 +18,17 @@ use crate::{layout, storage};
 /// Compares the data directory's current volume with the recorded one.
 pub(crate) fn compare(site: &Site, state: &State) -> Volume {
     let Some(record) = record_for(&site.data.path, state) else { return Volume::Unrecorded };
-    let Some(present) = mount_point_of(&site.data.path) else { return Volume::Unrecorded };
+    let Some(current) = mount_point_of(&site.data.path) else { return Volume::Unrecorded };
     let recorded = record.mount_point.display().to_string();
     // If the `starts` file (which changes at every node start) is unchanged since the operator
     // stopped the node, the data is not stale: it was deliberately moved after the stop.
     let is_moved = || record.starts_digest.is_some() && record.starts_digest == starts_digest(site);
     if !is_mounted(record) && !is_moved() {
         Volume::NotMounted { mount_point: recorded }
-    } else if present == recorded {
+    } else if current == recorded {
         Volume::Same
     } else {
-        Volume::Other { recorded, present }
+        Volume::Other { recorded, present: current }
     }
 }
 
@@ -74,7 +74,7 @@ fn record_for<'a>(data_dir: &Path, state: &'a State) -> Option<&'a DataVolume> {
 fn mount_point_of(path: &Path) -> Option<String> {
     let table = read_system_file("/proc/self/mounts");
     Some(
-        storage::containing_mount(&real_path(path), &storage::mounts(&table))?
+        storage::containing_mount(&real_path(path), &storage::parse_mounts(&table))?
             .target
             .display()
             .to_string(),
@@ -86,7 +86,7 @@ fn is_mounted(record: &DataVolume) -> bool {
     // Inside systemd's sandbox, the data directory is always a mount point, even if its volume is
     // missing. Also compare devices: without its volume, the directory is on the same device as its
     // parent.
-    storage::mounts(&table).iter().any(|mount| mount.target == record.mount_point)
+    storage::parse_mounts(&table).iter().any(|mount| mount.target == record.mount_point)
         && (!record.has_own_device || has_own_device(&record.mount_point))
 }
 

@@ -145,20 +145,21 @@ fn from_files(
     names: &[&str],
     installed: Option<Pair>,
 ) -> Result<Pair> {
-    let chain = files::chain(certificate)?;
+    let chain = files::read_chain(certificate)?;
     // Do not re-verify a certificate that is already installed. Otherwise, once it expired, it
     // would block all other changes.
     if let Some(pair) = installed.filter(|pair| pair.chain == chain) {
         return Ok(pair);
     }
     verify_file(ca, certificate, names)?;
-    Ok(Pair { key: files::key_of(&chain, key)?, chain })
+    Ok(Pair { key: files::read_matching_key(&chain, key)?, chain })
 }
 
 fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<()> {
-    let verified = Trust::of(ca)?.verify(&files::chain(certificate)?, names, SystemTime::now());
-    let doing = format!("clients would reject the certificate {}", certificate.display());
-    verified.map_err(|error| Error { doing, ..error })
+    let verified =
+        Trust::of(ca)?.verify(&files::read_chain(certificate)?, names, SystemTime::now());
+    let headline = format!("clients would reject the certificate {}", certificate.display());
+    verified.map_err(|error| Error { headline, ..error })
 }
 
 /// Returns whether an installed certificate was issued by a CA other than the inventory's.
@@ -202,7 +203,7 @@ pub(crate) fn describe(pem: &str) -> String {
 
 /// Returns the `node.toml` digest that a saved plan records to detect changed inputs. A certificate
 /// that this plan issues is excluded from the digest, because every run generates a different one.
-pub(crate) fn pin(
+pub(crate) fn digest_for_plan(
     inventory: &Inventory,
     node_toml: &str,
     installed_before: Option<&ClientTls>,
@@ -223,7 +224,7 @@ pub(crate) fn pin(
 }
 
 /// The result of [`check`] for a certificate that clients accept.
-pub(crate) struct Checked {
+pub(crate) struct CheckedCertificate {
     pub(crate) description: String,
     /// Advice for the operator. Set if the certificate expires soon and the next `up` will not
     /// replace it.
@@ -232,7 +233,11 @@ pub(crate) struct Checked {
 
 /// Checks the certificate that a host will have after the next `up`, and the related files on the
 /// operator's machine.
-pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Checked> {
+pub(crate) fn check(
+    tls: &Tls,
+    host: &Host,
+    installed: Option<&ClientTls>,
+) -> Result<CheckedCertificate> {
     let Pair { chain, .. } = choose(tls, host, installed)?;
     let (warning_days, remedy) = match &tls.certificates {
         Certificates::Issued { ca, ca_key } => {
@@ -250,7 +255,7 @@ pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Re
             let (certificate, key) = (host.expand_path(certificate), host.expand_path(key));
             verify_file(ca.as_deref(), &certificate, &required_names(tls, host))?;
             if key.exists() {
-                files::key_of(&chain, &key)?;
+                files::read_matching_key(&chain, &key)?;
             }
             let remedy = format!("renew {}, then run `paxosctl up`", certificate.display());
             (CERTIFICATE_WARNING_DAYS, remedy)
@@ -259,5 +264,8 @@ pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Re
     let (trust, mut names) = (Trust::of(tls.certificates.ca())?, issued_names(tls, host));
     names.retain(|name| trust.verify(&chain, &[name], *NOW).is_ok());
     let description = format!("for {}, expires {}", names.join(" and "), rfc3339(expiry(&chain)));
-    Ok(Checked { description, warning: expires_within(&chain, warning_days).then_some(remedy) })
+    Ok(CheckedCertificate {
+        description,
+        warning: expires_within(&chain, warning_days).then_some(remedy),
+    })
 }

@@ -68,7 +68,7 @@ impl EmbeddedBinary {
         })?;
         let cache = cache.join("paxosctl");
         let path = cache.join(digest::name(&self.digest)).join("paxos-node");
-        let written = open_current_exe().and_then(|own| self.write(own, &path));
+        let written = open_current_exe().and_then(|executable| self.write(executable, &path));
         // Record the time of last use for `remove_unused`. Errors are ignored: at worst, the binary
         // is evicted too early and extracted again.
         let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
@@ -126,14 +126,14 @@ fn open_current_exe() -> io::Result<File> {
     File::open("/proc/self/exe")
 }
 
-/// Returns all builds of the binary `wanted` in `file`, by walking the trailers backward from the
-/// end.
-fn builds_in(file: &File, wanted: &str) -> Vec<EmbeddedBinary> {
+/// Returns all builds of the binary `binary_name` in `file`, by walking the trailers backward from
+/// the end.
+fn builds_in(file: &File, binary_name: &str) -> Vec<EmbeddedBinary> {
     let mut builds = Vec::new();
     let mut end = file.metadata().map_or(0, |file| file.len());
     while let Some((name, embedded)) = read_trailer(file, end) {
         end = embedded.offset;
-        if name == wanted {
+        if name == binary_name {
             builds.push(embedded);
         }
     }

@@ -22,7 +22,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
             continue;
         }
         // Never quote the line in a message, because it contains a secret.
-        let (name, value) = variable(line).map_err(|remedy| {
+        let (name, value) = parse_variable(line).map_err(|remedy| {
             error().because(format!("line {} is invalid", index + 1)).hint(remedy)
         })?;
         variables.insert(name.to_owned(), value.to_owned());
@@ -35,7 +35,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
 /// Rejects values that a shell would interpret differently. The operator sources the same file in a
 /// shell to fetch a backup, and would otherwise discover only then that the backup job used a
 /// different password.
-fn variable(line: &str) -> Result<(&str, &str), &'static str> {
+fn parse_variable(line: &str) -> Result<(&str, &str), &'static str> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| !c.is_ascii_digit())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
@@ -71,10 +71,10 @@ mod tests {
             ("export A='$b c'", "$b c"),
             ("A=\"b'\"", "b'"),
         ] {
-            assert_eq!(variable(line), Ok(("A", value)));
+            assert_eq!(parse_variable(line), Ok(("A", value)));
         }
         for line in ["secret", "=b", "A = b", "A=$b", "A=b # c", "A=\"$b\"", "A='b", "PATH=/bin"] {
-            assert!(variable(line).is_err(), "{line}");
+            assert!(parse_variable(line).is_err(), "{line}");
         }
     }
 }

@@ -73,8 +73,8 @@ pub fn default_binary() -> Result<PathBuf> {
             .because(why)
             .hint("build both with `make compile`, or specify a binary with `binary` or `--binary`")
     };
-    let own = std::env::current_exe().map_err(|error| missing(error.to_string()))?;
-    let adjacent = own.with_file_name("paxos-node");
+    let current_exe = std::env::current_exe().map_err(|error| missing(error.to_string()))?;
+    let adjacent = current_exe.with_file_name("paxos-node");
     adjacent
         .metadata()
         .map_err(|error| missing(format!("cannot use {}: {error}", adjacent.display())))?;
@@ -143,8 +143,8 @@ pub(crate) fn host_binary(binary: &hosts::Binary, arch: &str) -> Result<Arc<Host
 
 /// Reads a node binary and returns its architecture and metadata. `hint` is attached to any error.
 fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
-    let doing = format!("cannot read the binary {}", path.display());
-    let error = |cause: String| Error::usage(&*doing).because(cause).hint(hint);
+    let headline = format!("cannot read the binary {}", path.display());
+    let error = |cause: String| Error::usage(&*headline).because(cause).hint(hint);
     let mut head = [0; 20];
     let unreadable = |cause: std::io::Error| error(cause.to_string());
     let bytes = std::fs::metadata(path).map_err(unreadable)?.len();

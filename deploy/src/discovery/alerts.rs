@@ -83,12 +83,12 @@ pub(crate) async fn has_amtool(member: &Member) -> Result<bool> {
 }
 
 /// Asks the monitor to send a test alert. Returns an empty list if no receivers are configured.
-pub async fn send_test(member: &Member, within: Duration) -> Result<Vec<Delivery>> {
-    let doing = "send a test alert";
-    let seconds = within.as_secs();
+pub async fn send_test(member: &Member, timeout: Duration) -> Result<Vec<Delivery>> {
+    let action = "send a test alert";
+    let seconds = timeout.as_secs();
     let arguments = Request::TestAlert { seconds }.arguments();
-    let output = member.call(doing, AskNode { arguments, seconds: seconds + 60 }).await?;
+    let output = member.call(action, AskNode { arguments, seconds: seconds + 60 }).await?;
     parse_sanitized(&output.stdout).map_err(|_| {
-        member.session.error(Kind::Remote, doing).because(sanitize_text(output.stderr.trim()))
+        member.session.error(Kind::Remote, action).because(sanitize_text(output.stderr.trim()))
     })
 }

@@ -4,7 +4,7 @@
 use api::messages::{Message, message};
 use hosts::Inventory;
 
-use crate::artifacts::certificates::{self, Checked};
+use crate::artifacts::certificates::{self, CheckedCertificate};
 use crate::discovery::facts::AllFacts;
 use crate::discovery::preflight::{Finding, Outcome};
 
@@ -14,17 +14,17 @@ pub fn findings(inventory: &Inventory, facts: &AllFacts) -> Vec<Finding> {
     let Some(tls) = &inventory.tls else { return Vec::new() };
     let mut findings = Vec::new();
     for host in &inventory.hosts {
-        let Some(found) = facts.get(&host.id) else { continue };
-        let (result, message) = match certificates::check(tls, host, found.tls.as_ref()) {
+        let Some(host_facts) = facts.get(&host.id) else { continue };
+        let (result, message) = match certificates::check(tls, host, host_facts.tls.as_ref()) {
             _ if needs_initial_ca(inventory, facts) => {
                 (Outcome::Pass, "`paxosctl up` will create the CA and the certificate".to_owned())
             }
-            Ok(Checked { description, warning: None }) => (Outcome::Pass, description),
-            Ok(Checked { description, warning: Some(remedy) }) => {
+            Ok(CheckedCertificate { description, warning: None }) => (Outcome::Pass, description),
+            Ok(CheckedCertificate { description, warning: Some(remedy) }) => {
                 (Outcome::Warn, format!("{description}: {remedy}"))
             }
             Err(error) => {
-                let parts = [vec![error.doing.into()], error.causes, error.hints];
+                let parts = [vec![error.headline.into()], error.causes, error.hints];
                 (Outcome::Fail, Message::join(&parts.concat(), ": ").to_string())
             }
         };
@@ -51,5 +51,5 @@ pub fn needs_initial_ca(inventory: &Inventory, facts: &AllFacts) -> bool {
     let files = inventory.tls.as_ref().and_then(|tls| tls.certificates.authority());
     files.is_some_and(|(ca, ca_key)| !ca.exists() && !ca_key.exists())
         && !facts.is_empty()
-        && facts.values().all(|found| found.tls.is_none())
+        && facts.values().all(|host_facts| host_facts.tls.is_none())
 }

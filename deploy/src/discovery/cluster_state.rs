@@ -66,9 +66,9 @@ pub async fn read(fleet: &Fleet) -> ClusterState {
     state
 }
 
-/// Reads the node status from only those connected hosts that match `which`.
-pub async fn read_some(fleet: &Fleet, which: impl Fn(&hosts::Host) -> bool) -> ClusterState {
-    let (hosts, unreachable) = fleet.gather_from(which, read_one).await;
+/// Reads the node status from only those connected hosts that match `filter`.
+pub async fn read_some(fleet: &Fleet, filter: impl Fn(&hosts::Host) -> bool) -> ClusterState {
+    let (hosts, unreachable) = fleet.gather_from(filter, read_one).await;
     ClusterState { hosts, unreachable }
 }
 
@@ -114,7 +114,7 @@ pub fn classify_login_failure(error: &Error) -> Failure {
 
 /// Returns the first line of an error's cause, for the status table.
 fn reason(error: &Error) -> String {
-    let cause = error.causes.first().map_or(error.doing.clone(), ToString::to_string);
+    let cause = error.causes.first().map_or(error.headline.clone(), ToString::to_string);
     cause.lines().next().unwrap_or_default().to_owned()
 }
 
@@ -212,8 +212,8 @@ impl ClusterState {
     }
 
     /// Returns the error for an action that needs the leader, if [`Self::leader`] finds none.
-    pub fn no_leader(&self, doing: &str) -> Error {
-        self.explain(no_leader(self.statuses(), doing))
+    pub fn no_leader(&self, action: &str) -> Error {
+        self.explain(no_leader(self.statuses(), action))
     }
 
     pub(crate) fn explain(&self, error: Error) -> Error {
@@ -259,13 +259,13 @@ pub fn by_node(reports: impl Iterator<Item = (u32, NodeReport)>) -> BTreeMap<u32
     nodes
 }
 
-/// Returns the error for the action `doing`, which failed because no node in `statuses` is the
+/// Returns the error for the action `action`, which failed because no node in `statuses` is the
 /// leader. Pass the error through [`explain`] before showing it to the user.
 pub(crate) fn no_leader<'a>(
     mut statuses: impl Iterator<Item = &'a NodeStatus>,
-    doing: &str,
+    action: &str,
 ) -> Error {
-    let error = Error::new(Kind::Unavailable, format!("cannot {doing}"));
+    let error = Error::new(Kind::Unavailable, format!("cannot {action}"));
     match statuses.find_map(|status| Some(status.configuration.name_of(status.leader?))) {
         Some(name) => error
             .because(format!("{name} is the leader, but its status cannot be read"))
@@ -293,7 +293,7 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unreachable: &
     match error.kind {
         Kind::Unavailable if leader_may_be_unreachable(reports) => Error::new(
             cause.kind,
-            error.doing,
+            error.headline,
         )
         .because(
             "the cluster may be healthy: its leader may be on a host that could not be queried",
@@ -304,8 +304,8 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unreachable: &
         // The planner knows only that a host's state could not be read, so substitute that host's
         // connection error, which explains why.
         Kind::Ssh if error.hints.is_empty() && error.others.is_empty() => {
-            let own = unreachable.iter().find(|own| own.host == error.host);
-            own.cloned().unwrap_or(error)
+            let host_error = unreachable.iter().find(|host_error| host_error.host == error.host);
+            host_error.cloned().unwrap_or(error)
         }
         _ => error,
     }

@@ -25,51 +25,58 @@ pub(crate) enum Stage {
 }
 
 fn reports(facts: &AllFacts) -> impl Iterator<Item = &CrashReport> {
-    facts.values().filter(|found| !found.is_removed).filter_map(|found| found.crashes.as_ref())
+    facts
+        .values()
+        .filter(|host_facts| !host_facts.is_removed)
+        .filter_map(|host_facts| host_facts.crashes.as_ref())
 }
 
 /// Returns the crash at the highest log position. The node that crashed there has already applied
 /// the earlier requests on which other nodes crashed.
-pub(crate) fn latest(facts: &AllFacts) -> Option<&Crash> {
+pub(crate) fn latest_crash(facts: &AllFacts) -> Option<&Crash> {
     reports(facts).filter_map(|report| report.crash.as_ref()).max_by_key(|crash| crash.position)
 }
 
 /// Returns the request that an interrupted `skip` was handling: some node is set to skip that
 /// request, but no node has advanced past it.
-fn unfinished(facts: &AllFacts) -> Option<Position> {
+fn unfinished_skip(facts: &AllFacts) -> Option<Position> {
     // Rank each node's list of skipped requests by its last slot, then by length: if several
     // requests in one slot were skipped, the longest list ends with the newest.
     let recency = |report: &&CrashReport| Some((report.skipped.last()?.slot, report.skipped.len()));
     let newest = reports(facts).max_by_key(recency)?;
     let position = *newest.skipped.last()?;
-    (!facts.values().any(|found| has_applied(found, position))).then_some(position)
+    (!facts.values().any(|host_facts| has_applied(host_facts, position))).then_some(position)
 }
 
 /// Returns the request that some nodes are set to skip while others would still execute it.
 pub(crate) fn partially_skipped(facts: &AllFacts) -> Option<Position> {
-    unfinished(facts).filter(|it| reports(facts).any(|report| !report.skipped.contains(it)))
+    unfinished_skip(facts).filter(|it| reports(facts).any(|report| !report.skipped.contains(it)))
 }
 
 /// Returns the log position of the request that `paxosctl skip` would skip.
 pub(crate) fn target(facts: &AllFacts) -> Option<Position> {
-    partially_skipped(facts).or(latest(facts).map(|crash| crash.position)).or(unfinished(facts))
+    partially_skipped(facts)
+        .or(latest_crash(facts).map(|crash| crash.position))
+        .or(unfinished_skip(facts))
 }
 
-fn has_applied(found: &Facts, position: Position) -> bool {
-    let recorded = found.crashes.as_ref().map(|report| report.applied_slot);
-    let running = found.status.as_ref().map(|status| status.applied_slot);
+fn has_applied(host_facts: &Facts, position: Position) -> bool {
+    let recorded = host_facts.crashes.as_ref().map(|report| report.applied_slot);
+    let running = host_facts.status.as_ref().map(|status| status.applied_slot);
     recorded.max(running).is_some_and(|slot| slot >= position.slot)
 }
 
 /// Returns whether node `id` has applied or skipped the request at `position`.
 pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
-    let Some(found) = facts.get(&id) else { return Stage::Unknown("its host cannot be queried") };
+    let Some(host_facts) = facts.get(&id) else {
+        return Stage::Unknown("its host cannot be queried");
+    };
     // If no node reports a crash at this position, we are resuming an interrupted `skip`, which
     // already did the crash time check below.
-    let crash = latest(facts).filter(|crash| crash.position == position);
-    match &found.crashes {
+    let crash = latest_crash(facts).filter(|crash| crash.position == position);
+    match &host_facts.crashes {
         Some(report) if report.skipped.contains(&position) => Stage::Skipped,
-        _ if has_applied(found, position) => Stage::Applied,
+        _ if has_applied(host_facts, position) => Stage::Applied,
         None => Stage::Unknown("its data cannot be read"),
         Some(report) if crash.is_some_and(|it| it.time_ms < report.uncertain_before_ms) => {
             Stage::Unknown("its host has since rebooted, or has lost its record of applied slots")
@@ -90,10 +97,12 @@ pub(crate) fn ensure_not_applied(
     let rejection = |host: &&Host| match stage(host.id, position, facts) {
         Stage::Applied => Some(
             Error::new(Kind::Guard, CANNOT_SKIP)
-                .because(applied_by(host, position))
+                .because(already_applied_reason(host, position))
                 .hint(ALTERNATIVES),
         ),
-        Stage::Unknown(why) if !unchecked.contains(&host.name) => Some(unknown(&host.name, why)),
+        Stage::Unknown(why) if !unchecked.contains(&host.name) => {
+            Some(unknown_stage_error(&host.name, why))
+        }
         _ => None,
     };
     Error::merge(hosts.iter().filter_map(rejection).collect())
@@ -111,7 +120,7 @@ pub(crate) fn ensure_not_confirmed(disks: &[Survey], position: Position) -> Resu
     Err(Error::new(Kind::Guard, CANNOT_SKIP).because(why).hint(ALTERNATIVES))
 }
 
-fn applied_by(host: &Host, position: Position) -> String {
+fn already_applied_reason(host: &Host, position: Position) -> String {
     format!(
         "{} has applied slot {}, so clients may have seen its effects",
         host.name, position.slot
@@ -119,7 +128,7 @@ fn applied_by(host: &Host, position: Position) -> String {
 }
 
 /// Returns the error that `skip` reports if the node `name` may have executed the request.
-pub(crate) fn unknown(name: &str, why: &str) -> Error {
+pub(crate) fn unknown_stage_error(name: &str, why: &str) -> Error {
     Error::new(Kind::Guard, CANNOT_SKIP)
         .because(format!("it is unknown whether {name} executed the request: {why}"))
         .hint(
@@ -148,12 +157,15 @@ pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
                     `paxosctl skip` to finish";
         return Some(Advice { text: text.to_owned(), is_skip: true });
     }
-    let Crash { position, command, .. } = latest(facts)?;
+    let Crash { position, command, .. } = latest_crash(facts)?;
     let has_applied = |host: &&Host| stage(host.id, *position, facts) == Stage::Applied;
     let applier = inventory.hosts.iter().find(has_applied);
     let remedy = match applier {
         Some(host) => {
-            format!("It cannot be skipped, because {}: {ALTERNATIVES}", applied_by(host, *position))
+            format!(
+                "It cannot be skipped, because {}: {ALTERNATIVES}",
+                already_applied_reason(host, *position)
+            )
         }
         None => {
             "Stop the client that sends it, then run `paxosctl skip` to skip only this request \
@@ -166,9 +178,13 @@ pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
 }
 
 /// Returns an error if `paxosctl skip` must run before the nodes can load their data.
-pub fn ensure_no_skip_needed(doing: &str, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+pub fn ensure_no_skip_needed(
+    headline: &str,
+    inventory: &Inventory,
+    facts: &AllFacts,
+) -> Result<()> {
     match advice(inventory, facts) {
-        Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, doing).hint(text)),
+        Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, headline).hint(text)),
         _ => Ok(()),
     }
 }

@@ -142,7 +142,7 @@ impl Values {
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let change = arrow(&self.old, &self.new);
+        let change = format_change(&self.old, &self.new);
         match &self.key {
             Key::Setting(name) | Key::Other(name) => write!(f, "~ {name}: {change}"),
             Key::Certificate => write!(f, "~ certificate: {change}"),
@@ -152,7 +152,7 @@ impl fmt::Display for Difference {
     }
 }
 
-fn arrow(old: &Option<SanitizedText>, new: &Option<SanitizedText>) -> String {
+fn format_change(old: &Option<SanitizedText>, new: &Option<SanitizedText>) -> String {
     let [old, new] = [old, new].map(|value| value.as_ref().map_or("not set", |text| &text.0));
     format!("{old} -> {new}")
 }

@@ -225,7 +225,7 @@ impl Facts {
     pub fn modification_warning(&self, host_name: &str) -> Option<Finding> {
         let boot_entry =
             self.supervisor.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
-        Some(Finding::changed(host_name, self.modified_part().or(boot_entry)?))
+        Some(Finding::modified_installation(host_name, self.modified_part().or(boot_entry)?))
     }
 
     /// Describes each of the host's directories that can lose files even without a disk failure.
@@ -260,7 +260,7 @@ impl Facts {
     /// Returns a digest of the host state that a plan depends on, so that a saved plan can detect
     /// changes. Excludes values that change without operator action, such as free disk space, or
     /// the pid after an automatic restart.
-    pub fn pin(&self) -> String {
+    pub fn digest_for_plan(&self) -> String {
         let process = self.process.as_ref().map(|process| (&process.release, &process.deployment));
         let Facts { arch, releases, current, files, supervisor, data, backup, is_removed, .. } =
             self;
@@ -275,17 +275,17 @@ impl Facts {
 
 /// Queries one host for its current state.
 pub async fn read(member: &Member) -> Result<Facts> {
-    let doing = "read the host's state";
+    let action = "read the host's state";
     let supervisor = member.host.supervisor;
     let request = ReadSurvey {
         allows_systemd: supervisor.allows_systemd(),
         forbids_cron: supervisor.forbids_cron(),
     };
-    let mut survey = member.call(doing, request).await?;
+    let mut survey = member.call(action, request).await?;
     // Gateways and monitors report their status in a different format than nodes.
     let service_json = survey.status.take_if(|_| !member.host.is_node());
     let facts = validate(survey)
-        .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
+        .map_err(|cause| member.session.error(Kind::Remote, action).because(cause))?;
     Ok(Facts { service_status: service_json.as_deref().and_then(service::Status::parse), ..facts })
 }
 
@@ -307,8 +307,8 @@ pub fn statuses(facts: &AllFacts) -> impl Iterator<Item = &NodeStatus> {
     facts.values().filter_map(|facts| facts.status.as_ref())
 }
 
-pub(crate) fn leader<'a>(facts: &'a AllFacts, doing: &str) -> Result<&'a NodeStatus> {
-    status::leader(statuses(facts)).ok_or_else(|| no_leader(statuses(facts), doing))
+pub(crate) fn leader<'a>(facts: &'a AllFacts, action: &str) -> Result<&'a NodeStatus> {
+    status::leader(statuses(facts)).ok_or_else(|| no_leader(statuses(facts), action))
 }
 
 pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
@@ -339,7 +339,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         previous: survey.previous.map(|(deployment, text)| PreviousDeployment { deployment, text }),
         previous_store_versions: survey.previous_store_versions,
         stored_versions: survey.stored_versions,
-        data_left_in: survey.data.left_in.map(sanitized_word),
+        data_left_in: survey.data.previous_data_dir.map(sanitized_word),
         process: survey.process,
         supervisor: survey.supervisor,
         data: match survey.data.content {
@@ -472,7 +472,7 @@ mod tests {
 
     #[test]
     fn pin_changes_if_an_input_of_the_plan_changes() {
-        let pin = |pointer, value| with(pointer, value).unwrap().pin();
+        let pin = |pointer, value| with(pointer, value).unwrap().digest_for_plan();
         let before = pin("/process/pid", json!(4));
         assert_eq!(pin("/process/pid", json!(5)), before);
         assert_eq!(pin("/data_disk", json!({ "free_bytes": 1, "free_inodes": 1 })), before);

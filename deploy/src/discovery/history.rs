@@ -89,7 +89,11 @@ impl History {
     /// release is evaluated separately from the settings, because an operator may have a new
     /// `paxosctl` and an old inventory, or the reverse. The certificate is also evaluated
     /// separately, because even an outdated inventory keeps a renewed certificate.
-    pub fn undone(&self, present: &Values, wanted: &Values) -> Vec<(&Author, &Difference)> {
+    pub fn reverted_differences(
+        &self,
+        present: &Values,
+        wanted: &Values,
+    ) -> Vec<(&Author, &Difference)> {
         let mut undone = Vec::new();
         // The release, the agent and the certificate are each evaluated as a separate group. All
         // other keys share the group `None`.
@@ -115,16 +119,17 @@ impl History {
     /// Returns the differences made by rollbacks. Omits a difference if a later change reinstalled
     /// the value that was rolled back.
     pub fn rolled_back(&self) -> Vec<(&Author, &Difference)> {
-        let mut parts: Vec<(&Author, &Difference)> = Vec::new();
+        let mut rolled_back: Vec<(&Author, &Difference)> = Vec::new();
         for Change { author, differences, is_rollback } in &self.changes {
             for later in differences {
-                parts.retain(|(_, part)| part.key != later.key || part.old != later.new);
+                rolled_back
+                    .retain(|(_, earlier)| earlier.key != later.key || earlier.old != later.new);
                 if *is_rollback {
-                    parts.push((author, later));
+                    rolled_back.push((author, later));
                 }
             }
         }
-        parts
+        rolled_back
     }
 }
 

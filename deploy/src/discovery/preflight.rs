@@ -101,7 +101,7 @@ pub async fn check(
     for (member, outcome) in fleet.each(|_| true, inspect).await {
         match outcome {
             Ok(inspection) => {
-                findings.extend(evaluate::host(
+                findings.extend(evaluate::check_host(
                     &member.host,
                     architectures,
                     allows_volatile,
@@ -117,7 +117,7 @@ pub async fn check(
             )),
         }
     }
-    findings.extend(evaluate::across_hosts(&inspected_hosts));
+    findings.extend(evaluate::check_across_hosts(&inspected_hosts));
     findings.extend(backups::check(inventory, fleet).await);
     findings.extend(connectivity::check(inventory, fleet).await);
     let inventory_order = |finding: &Finding| {

@@ -187,17 +187,20 @@ impl StartFailure {
                 if_gone
             ),
             StartFailure::MissingDirectory | StartFailure::EmptyDirectory => {
-                message!("if the data was only moved, move it back. Otherwise, ", rebuild(name))
+                message!(
+                    "if the data was only moved, move it back. Otherwise, ",
+                    rebuild_hint(name)
+                )
             }
             StartFailure::Installation { .. } => message!(Verb::Up.on(name), " updates the host"),
             StartFailure::Node(error) => repair_for(error.reason, host, facts),
         }
     }
 
-    /// Returns the error for a `paxosctl` command that cannot continue, with `doing` as the
+    /// Returns the error for a `paxosctl` command that cannot continue, with `headline` as the
     /// headline.
-    pub fn error(&self, kind: Kind, doing: &str, host: &Host, facts: &Facts) -> Error {
-        let error = Error::new(kind, doing).on(&*host.name).because(self.cause(host));
+    pub fn error(&self, kind: Kind, headline: &str, host: &Host, facts: &Facts) -> Error {
+        let error = Error::new(kind, headline).on(&*host.name).because(self.cause(host));
         error.hint(self.repair(host, facts))
     }
 }
@@ -275,11 +278,11 @@ fn repair_for(reason: Reason, host: &Host, facts: &Facts) -> Message {
         Reason::DiskFull => {
             message!("free up space or inodes on the disk that holds {dir}", then_start)
         }
-        Reason::Corrupt => rebuild(name),
+        Reason::Corrupt => rebuild_hint(name),
         Reason::Fenced => message!(
             "if {name} has not served requests from this directory, you can put the latest data \
              directory back. Otherwise, ",
-            rebuild(name)
+            rebuild_hint(name)
         ),
         Reason::Foreign => message!(
             "check that the right volume is mounted at {dir}",
@@ -311,7 +314,7 @@ fn repair_for(reason: Reason, host: &Host, facts: &Facts) -> Message {
     }
 }
 
-fn rebuild(name: &str) -> Message {
+fn rebuild_hint(name: &str) -> Message {
     message!(Verb::MemberRebuild.with(name), " copies the data from the other nodes")
 }
 

@@ -1,7 +1,7 @@
 //! Detects a `paxosctl` command that started but did not finish. This uses a host's audit log,
 //! which is the only record of which command ran. After such a command, a hint based only on the
-//! state of the nodes would suggest the wrong next step: `up` would undo a rollback, `start` cannot
-//! finish an installation or a restore, and `member add` would keep the member that is being
+//! state of the nodes would suggest the wrong next step: `up` would undo a rollback, `start`
+//! cannot finish an installation or a restore, and `member add` would keep the member that is being
 //! replaced.
 //!
 //! The host may be compromised, so the hints never include text from its audit log.
@@ -19,7 +19,7 @@ const COMMANDS: usize = 50;
 
 /// Returns the hint for an interrupted `rollback`. Call this only if the nodes are running
 /// different releases.
-pub async fn rollback(member: &Member) -> Result<Option<String>> {
+pub async fn rollback_hint(member: &Member) -> Result<Option<String>> {
     let hint = "a `rollback` started but has not finished. If it is no longer running, run \
                 `paxosctl rollback` to finish it. If you selected specific nodes, select the same \
                 ones again";
@@ -29,7 +29,7 @@ pub async fn rollback(member: &Member) -> Result<Option<String>> {
 
 /// Returns the hint for an interrupted `member replace`. Call this only if the node's role differs
 /// from the one in the inventory.
-pub async fn replacement(member: &Member) -> Result<Option<String>> {
+pub async fn replacement_hint(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
     let last = entries.iter().rfind(|entry| {
         matches!(
@@ -52,7 +52,7 @@ pub async fn replacement(member: &Member) -> Result<Option<String>> {
 }
 
 /// Returns the hint for an interrupted `up` that has not yet started this host's node.
-pub async fn up(member: &Member) -> Result<Option<String>> {
+pub async fn up_hint(member: &Member) -> Result<Option<String>> {
     let hint = "an `up` started but has not finished. If it is no longer running, run \
                 `paxosctl up` to finish it";
     let entries = audit::read(member, COMMANDS).await?;
@@ -62,23 +62,24 @@ pub async fn up(member: &Member) -> Result<Option<String>> {
     }) {
         return Ok(None);
     }
-    let found = facts::read(member).await?;
-    let awaits_start = found.supervisor.is_stopped || !found.files.contains_key(layout::MEMBERS);
+    let host_facts = facts::read(member).await?;
+    let awaits_start =
+        host_facts.supervisor.is_stopped || !host_facts.files.contains_key(layout::MEMBERS);
     Ok(awaits_start.then(|| hint.to_owned()))
 }
 
-/// Returns a hint if a `restore` or `recover` was interrupted before it started this node. Changes
-/// nothing.
-pub async fn restore(member: &Member) -> Result<Option<String>> {
+/// Returns a hint if a `restore` or `recover` was interrupted before it started this node.
+/// Changes nothing.
+pub async fn restore_hint(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
     let Some(entry) = last_unfinished(&entries, AuditedCommand::Restore) else { return Ok(None) };
     // The node may have started even though the command failed. In that case its data is newer than
     // the backup, and it must not be restored again.
-    let found = facts::read(member).await?;
-    let has_unloaded_backup = found.backup.as_deref().is_some_and(is_restore_file);
+    let host_facts = facts::read(member).await?;
+    let has_unloaded_backup = host_facts.backup.as_deref().is_some_and(is_restore_file);
     let option = if sets_aside(entry) { " --set-aside" } else { "" };
     // A node cannot start without `members.toml`, and deletes the backup on first startup.
-    let awaits_start = has_unloaded_backup || !found.files.contains_key("members.toml");
+    let awaits_start = has_unloaded_backup || !host_facts.files.contains_key("members.toml");
     Ok(awaits_start.then(|| {
         format!(
             "a `restore` or `recover` started but has not finished. If it is no longer running, \
@@ -140,8 +141,8 @@ fn last_unfinished(entries: &[Entry], verb: AuditedCommand) -> Option<&Entry> {
         } else if command == verb {
             return Some(entry);
         } else if verb == AuditedCommand::Rollback && command == AuditedCommand::Up {
-            // Even a failed `up` supersedes an earlier rollback, because it may have installed a
-            // release.
+            // Even a failed `up` supersedes an earlier rollback, because it may have installed
+            // a release.
             return None;
         }
     }

@@ -13,8 +13,8 @@ use crate::plan::{Goal, HostPlan, Plan, Quorum, guard};
 use crate::progress::Progress;
 use crate::remote::fleet::{Fleet, Member};
 
-/// The default for [`Run::healthy_within`].
-pub const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
+/// The default for [`Run::health_timeout`].
+pub const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Extra time beyond the health check timeout in which `paxosctl` can confirm a deployment.
 const CONFIRM_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
@@ -25,13 +25,13 @@ pub struct Run<'a> {
     pub fleet: &'a Fleet,
     pub progress: &'a Progress,
     /// Timeout for all nodes to become healthy, including journal replay.
-    pub healthy_within: Duration,
-    pub catch_up_within: Duration,
+    pub health_timeout: Duration,
+    pub catch_up_timeout: Duration,
     /// Maximum time from the reboot request until the host has started its node.
-    pub boots_within: Duration,
+    pub boot_timeout: Duration,
     /// The `paxosctl` command that resumes an interrupted run, for use in error hints.
     pub resume: Message,
-    done: AtomicUsize,
+    completed_steps: AtomicUsize,
 }
 
 impl<'a> Run<'a> {
@@ -46,24 +46,24 @@ impl<'a> Run<'a> {
             plan,
             fleet,
             progress,
-            healthy_within: HEALTHY_WITHIN,
-            catch_up_within: Duration::from_secs(600),
-            boots_within: Duration::from_secs(600),
+            health_timeout: HEALTH_TIMEOUT,
+            catch_up_timeout: Duration::from_secs(600),
+            boot_timeout: Duration::from_secs(600),
             resume: "the same command".into(),
-            done: AtomicUsize::new(0),
+            completed_steps: AtomicUsize::new(0),
         }
     }
 
     /// Returns how long a host waits for confirmation before it rolls back a deployment, in
     /// seconds.
     pub(crate) fn confirm_timeout_seconds(&self) -> u64 {
-        (self.healthy_within + CONFIRM_GRACE_PERIOD).as_secs()
+        (self.health_timeout + CONFIRM_GRACE_PERIOD).as_secs()
     }
 
     /// Fails if the run must stop because of Ctrl-C or because it lost the operator lock.
-    pub(crate) fn fail_if_stopped(&self, next: &str) -> Result<()> {
+    pub(crate) fn fail_if_stopped(&self, next_step: &str) -> Result<()> {
         let Some(why) = self.progress.stop_reason() else { return Ok(()) };
-        Err(Error::new(Kind::Stopped, format!("stopped before: {next}")).because(why))
+        Err(Error::new(Kind::Stopped, format!("stopped before: {next_step}")).because(why))
     }
 
     /// Fails if the cluster would lose its quorum without the nodes in `stopped`. Rereads the state
@@ -72,9 +72,9 @@ impl<'a> Run<'a> {
         if self.plan.quorum == Quorum::MayBeLost {
             return Ok(());
         }
-        let (voters, now) = self.voters().await;
+        let (voters, cluster) = self.read_voters().await;
         guard::may_stop(&voters, stopped).map_err(|rejection| {
-            now.explain(self.quorum_error(
+            cluster.explain(self.quorum_error(
                 "cannot stop nodes without losing the quorum",
                 rejection,
                 stopped,
@@ -89,32 +89,32 @@ impl<'a> Run<'a> {
         joining: usize,
         leaving: &BTreeSet<u32>,
     ) -> Result<()> {
-        let (voters, now) = self.voters().await;
+        let (voters, cluster) = self.read_voters().await;
         guard::may_change(&voters, joining, leaving).map_err(|rejection| {
-            let doing = "cannot change the voters without losing the quorum";
-            now.explain(self.quorum_error(doing, rejection, leaving))
+            let headline = "cannot change the voters without losing the quorum";
+            cluster.explain(self.quorum_error(headline, rejection, leaving))
         })
     }
 
     /// Reads every voter's current state. If a voter appears to be lagging or partitioned, polls
     /// all nodes a second time, because writes or an election can happen between reading one node
     /// and the next.
-    async fn voters(&self) -> (Vec<guard::Voter>, ClusterState) {
+    async fn read_voters(&self) -> (Vec<guard::Voter>, ClusterState) {
         let max_lag_slots = self.inventory.guard.max_lag_slots;
-        let now = cluster_state::read(self.fleet).await;
+        let cluster = cluster_state::read(self.fleet).await;
         let hosts = &self.inventory.hosts;
-        let voters = guard::voters(hosts, &now.by_node(), max_lag_slots, None);
+        let voters = guard::voters(hosts, &cluster.by_node(), max_lag_slots, None);
         if !voters.iter().any(|v| matches!(v.state, NodeState::Behind(_) | NodeState::Partitioned))
         {
-            return (voters, now);
+            return (voters, cluster);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
         let later = cluster_state::read(self.fleet).await;
-        (guard::voters(hosts, &later.by_node(), max_lag_slots, now.chosen_slot()), later)
+        (guard::voters(hosts, &later.by_node(), max_lag_slots, cluster.chosen_slot()), later)
     }
 
     /// Builds the error for when the quorum guard rejects stopping or removing `nodes`.
-    fn quorum_error(&self, doing: &str, rejection: String, nodes: &BTreeSet<u32>) -> Error {
+    fn quorum_error(&self, headline: &str, rejection: String, nodes: &BTreeSet<u32>) -> Error {
         let is_up = self.plan.goal == Goal::Inventory && self.plan.change.is_none();
         let wait = "run the command again once the other nodes have caught up; `paxosctl status` \
                     shows their state";
@@ -130,7 +130,7 @@ impl<'a> Run<'a> {
         } else {
             wait.to_owned()
         };
-        let error = Error::new(Kind::Guard, doing).because(rejection).hint(hint);
+        let error = Error::new(Kind::Guard, headline).because(rejection).hint(hint);
         match nodes.first().and_then(|id| self.inventory.host_by_id(*id)) {
             Some(host) if nodes.len() == 1 => error.on(&*host.name),
             _ => error,
@@ -153,7 +153,7 @@ impl<'a> Run<'a> {
             work(self, &member, plan).await
         };
         let (done, errors) = self.fleet.gather_from(|host| plan_of(host.id).is_some(), work).await;
-        self.done.fetch_add(done.len(), Ordering::SeqCst);
+        self.completed_steps.fetch_add(done.len(), Ordering::SeqCst);
         Error::merge(errors)
     }
 
@@ -166,12 +166,12 @@ impl<'a> Run<'a> {
     ) -> Result<()> {
         for plan in hosts {
             work(self, plan).await?;
-            self.done.fetch_add(1, Ordering::SeqCst);
+            self.completed_steps.fetch_add(1, Ordering::SeqCst);
         }
         Ok(())
     }
 
     pub(crate) fn steps_done(&self) -> usize {
-        self.done.load(Ordering::SeqCst)
+        self.completed_steps.load(Ordering::SeqCst)
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use api::admin::Request;
-use api::format::counted;
+use api::format::pluralize;
 use api::messages::{Verb, message};
 use api::status::ScrubStatus;
 
@@ -31,7 +31,7 @@ enum ScrubOutcome {
 
 impl fmt::Display for ScrubOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let files = |count: &u64| counted(*count as usize, "corrupt file");
+        let files = |count: &u64| pluralize(*count as usize, "corrupt file");
         match self {
             ScrubOutcome::Intact => write!(f, "all of the node's files are intact"),
             ScrubOutcome::Repaired(count) => {
@@ -47,18 +47,18 @@ impl fmt::Display for ScrubOutcome {
 
 /// Scrubs (verifies and repairs) the files of each running node on the connected hosts, and returns
 /// one check result per scrub.
-pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
+pub async fn scrub_all(fleet: &Fleet) -> Vec<Finding> {
     // Ignore host errors, which the other checks report.
     let (found, _) = fleet.gather(async |member| scrub(&member, SCRUB_TIMEOUT).await).await;
     let mut findings = Vec::new();
-    for (member, scrubbed) in found {
-        let Some(scrubbed) = scrubbed else { continue };
-        let result = match scrubbed {
+    for (member, outcome) in found {
+        let Some(outcome) = outcome else { continue };
+        let result = match outcome {
             ScrubOutcome::Intact => Outcome::Pass,
             ScrubOutcome::Repaired(_) | ScrubOutcome::Unfinished => Outcome::Warn,
             ScrubOutcome::Corrupt(_) => Outcome::Fail,
         };
-        findings.push(Finding::new(&member.host.name, "scrub", result, scrubbed.to_string()));
+        findings.push(Finding::new(&member.host.name, "scrub", result, outcome.to_string()));
     }
     findings
 }
@@ -67,7 +67,7 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
 /// out.
 pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     let name = &member.host.name;
-    match scrub(member, run.healthy_within.max(SCRUB_TIMEOUT)).await? {
+    match scrub(member, run.health_timeout.max(SCRUB_TIMEOUT)).await? {
         Some(ScrubOutcome::Intact) | None => {}
         Some(repaired @ ScrubOutcome::Repaired(_)) => {
             run.progress.warn(vec![message!("{name}: {repaired}").about(name)])
@@ -91,9 +91,9 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
 /// Requests a scrub of all files, and waits for it and any repairs to finish.
 /// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data directory,
 /// or runs release 0.1.
-async fn scrub(member: &Member, within: Duration) -> Result<Option<ScrubOutcome>> {
-    let poll = Poll::within(within, POLL_INTERVAL);
-    let Some(before) = read(member).await? else { return Ok(None) };
+async fn scrub(member: &Member, timeout: Duration) -> Result<Option<ScrubOutcome>> {
+    let poll = Poll::within(timeout, POLL_INTERVAL);
+    let Some(before) = read_scrub_status(member).await? else { return Ok(None) };
     let response = admin::request(member, &Request::Scrub).await?.ok();
     let Some(awaited_count) = response.and_then(|it| it["finished_count"].as_u64()) else {
         return Ok(None);
@@ -108,7 +108,7 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<ScrubOutcome>
                 ScrubOutcome::Unfinished
             }));
         }
-        match read(member).await? {
+        match read_scrub_status(member).await? {
             // The counters went backward, so the node restarted, and the new process never received
             // the scrub request.
             Some(now)
@@ -125,7 +125,7 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<ScrubOutcome>
     Ok(Some(if count > 0 { ScrubOutcome::Repaired(count) } else { ScrubOutcome::Intact }))
 }
 
-async fn read(member: &Member) -> Result<Option<ScrubStatus>> {
+async fn read_scrub_status(member: &Member) -> Result<Option<ScrubStatus>> {
     let report = cluster_state::read_one(member.clone()).await?;
     Ok(report.status().filter(|it| !it.is_stuck()).and_then(|it| it.scrub))
 }

@@ -47,7 +47,7 @@ impl Rejection {
 /// Sends a request to a node's admin socket. Returns `Ok(Err(rejection))` if the node rejects it.
 pub async fn request(member: &Member, request: &Request) -> Result<Result<Value, Rejection>> {
     let operands = request.operands();
-    let doing = format!("send `{}` to the node", operands[..operands.len().min(2)].join(" "));
+    let action = format!("send `{}` to the node", operands[..operands.len().min(2)].join(" "));
     // The request may contain names and addresses from another host. They must not be interpreted
     // as options.
     if let Some(word) = operands.iter().find(|word| word.starts_with('-') && **word != "-") {
@@ -55,21 +55,21 @@ pub async fn request(member: &Member, request: &Request) -> Result<Result<Value,
             "a host reported the name or address {word:?}, which would be interpreted as an \
                  option"
         );
-        return Err(member.session.error(Kind::Guard, &doing).because(cause));
+        return Err(member.session.error(Kind::Guard, &action).because(cause));
     }
     let request = AskNode { arguments: request.arguments(), seconds: RESPONSE_TIMEOUT.as_secs() };
-    let output = member.call(&doing, request).await?;
+    let output = member.call(&action, request).await?;
     if let Some(rejection) = Rejection::of(&output) {
         return Ok(Err(rejection));
     }
     // Parse the JSON directly, because `Member::parse` would truncate the member list, which is a
     // single long string.
     let response = serde_json::from_str(&output.stdout).map(Ok);
-    response.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
+    response.map_err(|cause| member.session.error(Kind::Remote, &action).because(cause))
 }
 
 /// Waits until there is a leader, and returns its host and status.
-pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {
+pub async fn await_leader(fleet: &Fleet, action: &str) -> Result<(Member, NodeStatus)> {
     let poll = cluster_state::poll(LEADER_TIMEOUT);
     loop {
         let state = cluster_state::read(fleet).await;
@@ -77,7 +77,7 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
             return Ok((leader.clone(), status.clone()));
         }
         if !poll.next_try().await {
-            return Err(state.no_leader(doing));
+            return Err(state.no_leader(action));
         }
     }
 }
@@ -87,7 +87,7 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
 pub async fn change(
     fleet: &Fleet,
     visible_within: Duration,
-    doing: &str,
+    action: &str,
     is_done: impl Fn(&Configuration) -> bool,
     change: MemberChange,
 ) -> Result<NodeStatus> {
@@ -95,7 +95,7 @@ pub async fn change(
     let mut rejection: Option<(Instant, Rejection)> = None;
     let mut first_accepted: Option<Instant> = None;
     loop {
-        let (leader, status) = await_leader(fleet, doing).await?;
+        let (leader, status) = await_leader(fleet, action).await?;
         if is_done(&status.configuration) && !status.configuration.change_in_progress {
             return Ok(status);
         }
@@ -106,14 +106,14 @@ pub async fn change(
         {
             return Err(leader
                 .session
-                .error(Kind::Guard, doing)
+                .error(Kind::Guard, action)
                 .because(format!("the leader rejected this change: {}", rejection.message))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
         if first_accepted.is_some_and(|at| at.elapsed() > visible_within) {
             return Err(leader
                 .session
-                .error(Kind::Unknown, doing)
+                .error(Kind::Unknown, action)
                 .because(
                     "the leader accepted this change, but its configuration does not reflect it",
                 )
@@ -134,8 +134,8 @@ pub async fn change(
 
 /// Fetches the current membership from the leader, in `members.toml` format.
 pub async fn members(leader: &Member) -> Result<Members> {
-    let doing = "read the membership from the leader";
-    let error = || leader.session.error(Kind::Remote, doing);
+    let action = "read the membership from the leader";
+    let error = || leader.session.error(Kind::Remote, action);
     let response = request(leader, &Request::ExportMembers).await?;
     let response = response.map_err(|rejection| error().because(rejection.message))?;
     let text = response["members_toml"].as_str().unwrap_or_default();
@@ -161,11 +161,11 @@ pub async fn transfer_leadership(
     to: Option<u32>,
     away_from: Option<u32>,
 ) -> Result<Transfer> {
-    let doing = "transfer leadership";
+    let action = "transfer leadership";
     let poll = cluster_state::poll(RETRY_TIMEOUT);
     let mut first_leader: Option<String> = None;
     loop {
-        let (leader, status) = await_leader(fleet, doing).await?;
+        let (leader, status) = await_leader(fleet, action).await?;
         let leader_name = status.configuration.name_of(status.id);
         let from = first_leader.get_or_insert_with(|| leader_name.clone()).clone();
         let is_done = match (to, away_from) {
@@ -193,7 +193,7 @@ pub async fn transfer_leadership(
             Err(rejection) => rejection,
         };
         if rejection.is_final || !poll.next_try().await {
-            let error = leader.session.error(Kind::Guard, doing).because(rejection.message);
+            let error = leader.session.error(Kind::Guard, action).because(rejection.message);
             return Err(
                 error.hint("the leader is unchanged; `paxosctl status -o wide` shows the members")
             );

@@ -48,24 +48,24 @@ pub async fn take(
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
 ) -> Result<CopiedSnapshot> {
-    let doing = "copy a snapshot of the cluster";
-    let (found, _) = facts::survey(fleet).await;
+    let action = "copy a snapshot of the cluster";
+    let (all_facts, _) = facts::survey(fleet).await;
     let mut warnings = Vec::new();
     for member in &fleet.members {
-        for problem in found.get(&member.host.id).iter().flat_map(|facts| &facts.problems) {
+        for problem in all_facts.get(&member.host.id).iter().flat_map(|facts| &facts.problems) {
             warnings.push(diagnosis::of(&member.host, problem).message());
         }
     }
     progress.warn(warnings);
     let state = cluster_state::read(fleet).await;
     let Some((leader, status)) = state.leader() else {
-        let error = state.no_leader(doing);
-        return Err(match crashes::advice(inventory, &found) {
+        let error = state.no_leader(action);
+        return Err(match crashes::advice(inventory, &all_facts) {
             Some(advice) => error.hint(advice.text),
             None => error,
         });
     };
-    let first_unchosen = acknowledged_below(leader, doing).await?;
+    let first_unchosen = first_unchosen_slot(leader, action).await?;
     let mut followers: Vec<_> = state
         .hosts
         .iter()
@@ -76,10 +76,10 @@ pub async fn take(
     let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
     // If every node's installation was modified, take the snapshot on the leader anyway: a
     // questionable backup is better than none.
-    let source = first_unmodified(sources, &found, progress).unwrap_or(leader);
+    let source = first_unmodified(sources, &all_facts, progress).unwrap_or(leader);
     let mut attempt = 1;
     loop {
-        let snapshot_end = snapshot(source, first_unchosen, progress).await?;
+        let snapshot_end = write_snapshot(source, first_unchosen, progress).await?;
         let arguments = vec!["backup".to_owned(), "send".to_owned(), snapshot_end.to_string()];
         let show_progress = progress.transfer(&source.host.name, "copy");
         let has_data = AtomicBool::new(false);
@@ -87,7 +87,7 @@ pub async fn take(
             has_data.store(true, Ordering::Relaxed);
             show_progress(done, all);
         };
-        let received = source.session.download(doing, arguments, out, &on_received).await;
+        let received = source.session.download(action, arguments, out, &on_received).await;
         // Do not retry once `out` has received data, because that data would be duplicated. `out`
         // may be a pipe, so it cannot be truncated.
         let may_retry = attempt < ATTEMPTS && !has_data.load(Ordering::Relaxed);
@@ -96,7 +96,7 @@ pub async fn take(
                 progress.step(&source.host.name, format!("retrying after an error: {error}"));
                 attempt += 1;
             }
-            received => return copied(doing, source, received?),
+            received => return snapshot_metadata(action, source, received?),
         }
     }
 }
@@ -105,11 +105,11 @@ pub async fn take(
 /// Warns about each host that it skips.
 fn first_unmodified<'a>(
     members: impl Iterator<Item = &'a Member>,
-    found: &AllFacts,
+    all_facts: &AllFacts,
     progress: &Progress,
 ) -> Option<&'a Member> {
     for member in members {
-        let part = found.get(&member.host.id).and_then(Facts::modified_part);
+        let part = all_facts.get(&member.host.id).and_then(Facts::modified_part);
         let Some(part) = part else { return Some(member) };
         let text = format!("warning: the node {part} was modified or deleted after installation");
         progress.step(&member.host.name, text);
@@ -118,14 +118,14 @@ fn first_unmodified<'a>(
 }
 
 /// Builds the metadata for a downloaded snapshot.
-pub(crate) fn copied(
-    doing: &str,
+pub(crate) fn snapshot_metadata(
+    action: &str,
     source: &Member,
     Downloaded { head, digest }: Downloaded,
 ) -> Result<CopiedSnapshot> {
     Ok(CopiedSnapshot {
         node: source.host.name.clone(),
-        facts: source.parse(doing, &head)?,
+        facts: source.parse(action, &head)?,
         digest,
     })
 }
@@ -133,15 +133,15 @@ pub(crate) fn copied(
 /// Returns the first log slot that is not yet chosen. All acknowledged writes are in lower slots. A
 /// new leader does not yet know which entries are chosen, so this first waits until it is serving
 /// requests.
-async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
-    let error = |kind| leader.session.error(kind, doing);
+async fn first_unchosen_slot(leader: &Member, action: &str) -> Result<u64> {
+    let error = |kind| leader.session.error(kind, action);
     let poll = Poll::within(READY_TIMEOUT, POLL_INTERVAL);
     loop {
         // Query the admin socket, because the status endpoint may be out of date.
         let response = admin::request(leader, &Request::Status).await?;
         let response =
             response.map_err(|rejection| error(Kind::Remote).because(rejection.message))?;
-        let status: NodeStatus = leader.parse(doing, &response.to_string())?;
+        let status: NodeStatus = leader.parse(action, &response.to_string())?;
         if status.leader == Some(status.id) && status.is_ready_to_serve {
             return Ok(status.first_unchosen);
         }
@@ -158,7 +158,7 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
 
 /// Asks a node to write a snapshot that covers all slots before `below`, and waits until it is
 /// complete. Returns the first slot after the snapshot, which may be higher than `below`.
-async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u64> {
+async fn write_snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u64> {
     let error = || source.session.error(Kind::Remote, "write a snapshot");
     let name = &source.host.name;
     let mut last_percent = None;

@@ -23,7 +23,7 @@ pub struct Item {
 impl Item {
     /// Builds a bundle item from a diagnostic command's output. Keeps the output only if it fits in
     /// `bytes_left`, and deducts its length from that budget.
-    fn within(bytes_left: &mut usize, name: String, output: Output) -> Item {
+    fn within_budget(bytes_left: &mut usize, name: String, output: Output) -> Item {
         let Some(left) = bytes_left.checked_sub(output.stdout.len() + output.stderr.len()) else {
             let problem = format!("the host sent more than {} MiB in total", HOST_BYTES_MAX >> 20);
             return Item { name, text: String::new(), problem: Some(problem) };
@@ -48,7 +48,7 @@ async fn collect_one(member: &Member) -> Vec<Item> {
         items.push(match member.call("read this item", ReadItem(file.to_owned())).await {
             Ok(mut output) => {
                 output.stdout = hide_private_keys(&output.stdout);
-                Item::within(&mut bytes_left, name, output)
+                Item::within_budget(&mut bytes_left, name, output)
             }
             Err(error) => Item { name, text: String::new(), problem: Some(error.to_string()) },
         });
@@ -64,7 +64,8 @@ mod tests {
     fn items_from_one_host_share_a_size_limit() {
         let output = Output { status: 0, stdout: "abc".to_owned(), stderr: "de".to_owned() };
         let mut bytes_left = 9;
-        let items = [(); 2].map(|()| Item::within(&mut bytes_left, String::new(), output.clone()));
+        let items =
+            [(); 2].map(|()| Item::within_budget(&mut bytes_left, String::new(), output.clone()));
         assert_eq!((&*items[0].text, &items[0].problem), ("abc", &None));
         assert!(items[1].text.is_empty() && items[1].problem.is_some());
     }

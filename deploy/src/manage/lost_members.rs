@@ -119,8 +119,8 @@ enum Listener {
 /// The result of a connection attempt. A timeout produces no result, because a dead host is
 /// indistinguishable from a network failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Report {
-    by: String,
+struct ProbeResult {
+    prober: String,
     address: String,
     /// The response from `/status`, or an empty string for non-HTTP ports. `None` if the connection
     /// was refused, meaning that nothing is listening at the address.
@@ -141,7 +141,7 @@ pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
 }
 
 /// Returns the members of the previous cluster whose hosts are not in the inventory.
-pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
+pub fn outside_inventory(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     let ids_on_disks: BTreeSet<u32> =
         facts.values().filter_map(|f| Some(f.identity()?.id)).collect();
     let addresses: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
@@ -150,13 +150,13 @@ pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     previous_hosts(facts, |host| !is_inside(host))
 }
 
-/// Returns the hosts that match `which`, from the inventory copies that `up` saved on the hosts.
+/// Returns the hosts that match `filter`, from the inventory copies that `up` saved on the hosts.
 /// Ignores the copy on a removed node's host, which may be outdated.
-fn previous_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
+fn previous_hosts(facts: &AllFacts, filter: impl Fn(&Host) -> bool) -> Vec<LostMember> {
     let copies = facts.values().filter(|facts| !facts.is_removed);
     let saved_hosts =
         copies.flat_map(|facts| hosts::hosts_from_saved_copy(&facts.previous_inventory));
-    let lost = saved_hosts.filter(which).map(|host| {
+    let lost = saved_hosts.filter(filter).map(|host| {
         let others = [&*host.peer_endpoint(), &host.client_endpoint()];
         (host.id, LostMember::new(&host.name, &host.http_endpoint(), others))
     });
@@ -173,7 +173,7 @@ pub async fn ensure_not_running(
     lost: &[LostMember],
     previous: &PreviousCluster,
     stopped: &[String],
-    doing: &str,
+    headline: &str,
     hint: &str,
 ) -> Result<Vec<String>> {
     // Maps each address to whether it is an HTTP port. On HTTP ports, the probe also fetches
@@ -186,7 +186,7 @@ pub async fn ensure_not_running(
         return Ok(Vec::new());
     }
     if addresses.len() > ADDRESSES_MAX {
-        return Err(Error::new(Kind::Guard, doing)
+        return Err(Error::new(Kind::Guard, headline)
             .because(format!("the hosts report {} addresses of previous members", addresses.len()))
             .because("no cluster is that large, so a host may have been tampered with")
             .hint(
@@ -202,22 +202,24 @@ pub async fn ensure_not_running(
     let (from_hosts, from_here) =
         tokio::join!(fleet.all(|_| true, ask), connect_from_here(targets.clone()));
     let from_hosts = from_hosts?;
-    let mut reports = to_reports("this machine", &targets, &from_here);
+    let mut reports = to_probe_results("this machine", &targets, &from_here);
     for (member, reach) in &from_hosts {
-        reports.extend(to_reports(&member.host.name, &targets, &reach.connections));
+        reports.extend(to_probe_results(&member.host.name, &targets, &reach.connections));
     }
     let machines = from_hosts.len() + 1;
     evaluate(lost, &reports, machines, previous, stopped).map_err(|(name, report, listener)| {
-        let Report { by, address, .. } = report;
-        let error = Error::new(Kind::Guard, doing).on(name);
+        let ProbeResult { prober, address, .. } = report;
+        let error = Error::new(Kind::Guard, headline).on(name);
         if listener == Listener::Member {
-            let cause = format!("this member is not lost: {by} can reach it at {address}");
+            let cause = format!("this member is not lost: {prober} can reach it at {address}");
             return error.because(cause).hint(hint);
         }
-        error.because(format!("{by} can reach an unidentified process at {address}")).hint(format!(
-            "this process may be node {name}. If you are sure that {name} is stopped, run the \
+        error.because(format!("{prober} can reach an unidentified process at {address}")).hint(
+            format!(
+                "this process may be node {name}. If you are sure that {name} is stopped, run the \
              command again with `--stopped {name}`"
-        ))
+            ),
+        )
     })
 }
 
@@ -235,10 +237,10 @@ pub async fn ensure_backup_source_not_running(
     let lost = Vec::from_iter(
         outside.map(|it| LostMember::new(&it.name, &it.http, [&it.peer, &it.client])),
     );
-    let doing = "cannot restore a backup of a cluster that still appears to be running";
+    let headline = "cannot restore a backup of a cluster that still appears to be running";
     let hint = "to replace the cluster that the backup came from, stop it first";
     let drill = "to start a copy alongside the original cluster, add `--drill`";
-    match ensure_not_running(fleet, &lost, &previous, stopped, doing, hint).await {
+    match ensure_not_running(fleet, &lost, &previous, stopped, headline, hint).await {
         Err(error) if error.kind == Kind::Guard => Err(error.and_hint(drill)),
         outcome => outcome,
     }
@@ -254,18 +256,18 @@ pub async fn ensure_backup_source_not_running(
 /// is not enough, because it may come from a firewall rather than the host.
 fn evaluate<'a>(
     lost: &'a [LostMember],
-    reports: &'a [Report],
+    reports: &'a [ProbeResult],
     machines: usize,
     previous: &PreviousCluster,
     stopped: &[String],
-) -> Result<Vec<String>, (&'a str, &'a Report, Listener)> {
+) -> Result<Vec<String>, (&'a str, &'a ProbeResult, Listener)> {
     let mut may_run = Vec::new();
     let mut unknown_listener = None;
     for member in lost {
         let is_stopped = stopped.contains(&member.name);
-        let mut by_machine: BTreeMap<&str, Vec<&Report>> = BTreeMap::new();
+        let mut by_machine: BTreeMap<&str, Vec<&ProbeResult>> = BTreeMap::new();
         for report in reports.iter().filter(|r| member.addresses().any(|a| *a == r.address)) {
-            by_machine.entry(&report.by).or_default().push(report);
+            by_machine.entry(&report.prober).or_default().push(report);
         }
         let mut found_down_count = 0;
         for reports in by_machine.into_values() {
@@ -298,15 +300,19 @@ fn evaluate<'a>(
 }
 
 /// Returns a probe result for each target that accepted or refused a connection from the machine
-/// `by`.
-fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {
+/// `prober`.
+fn to_probe_results(
+    prober: &str,
+    targets: &[Target],
+    connections: &[Connection],
+) -> Vec<ProbeResult> {
     let report = |(target, connection): (&Target, &Connection)| {
         let response = match connection {
             Connection::Accepted { response, .. } => Some(response.clone()),
             Connection::Refused { .. } => None,
             Connection::Blocked => return None,
         };
-        Some(Report { by: by.to_owned(), address: target.address.clone(), response })
+        Some(ProbeResult { prober: prober.to_owned(), address: target.address.clone(), response })
     };
     targets.iter().zip(connections).filter_map(report).collect()
 }
@@ -341,9 +347,9 @@ mod tests {
     }
 
     /// `response` is `None` for a refused connection.
-    fn report(by: &str, address: &str, response: Option<&str>) -> Report {
-        Report {
-            by: by.to_owned(),
+    fn report(prober: &str, address: &str, response: Option<&str>) -> ProbeResult {
+        ProbeResult {
+            prober: prober.to_owned(),
             address: address.to_owned(),
             response: response.map(str::to_owned),
         }
@@ -362,7 +368,7 @@ mod tests {
     #[test]
     fn timeout_does_not_prove_that_a_member_is_down() {
         let members = [lost("n1", "a:1", "a:2"), lost("n2", "b:1", "b:2")];
-        let judge = |reports: &[Report], stopped: &[String]| {
+        let judge = |reports: &[ProbeResult], stopped: &[String]| {
             let judged = evaluate(&members, reports, 2, &previous(), stopped);
             judged.map_err(|(name, _, listener)| (name.to_owned(), listener))
         };
@@ -437,9 +443,9 @@ mod tests {
             attempts: 1,
             reads_status,
         });
-        let reports = to_reports("n1", &targets, &connect_from_here(targets.to_vec()).await);
+        let reports = to_probe_results("n1", &targets, &connect_from_here(targets.to_vec()).await);
         let responses = Vec::from_iter(reports.into_iter().map(|report| report.response));
         assert_eq!(responses, [Some(http_response), None]);
-        assert_eq!(to_reports("n1", &targets, &[Connection::Blocked]), []);
+        assert_eq!(to_probe_results("n1", &targets, &[Connection::Blocked]), []);
     }
 }

@@ -11,7 +11,7 @@ use crate::artifacts::backup_file::BackupFile;
 use crate::error::{Error, Kind, Result};
 use crate::layout;
 use crate::local_file;
-use crate::manage::backup::{CopiedSnapshot, copied};
+use crate::manage::backup::{CopiedSnapshot, snapshot_metadata};
 use crate::manage::lost_members::LostMember;
 use crate::progress::Progress;
 use crate::remote::fleet::{Fleet, Member};
@@ -19,14 +19,14 @@ use crate::remote::fleet::{Fleet, Member};
 const READ_SECONDS_MAX: u64 = 3600;
 
 /// Returns the arguments for the node binary's `backup` command.
-fn backup(args: &[&str]) -> Vec<String> {
+fn backup_arguments(args: &[&str]) -> Vec<String> {
     ["backup"].iter().chain(args).map(|word| (*word).to_owned()).collect()
 }
 
 /// Reads the disks of the nodes `ids`. A diverged node yields an error unless it is in `trusted`.
 pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member, Result<Survey>)> {
     let read = async |member: Member| {
-        let mut arguments = backup(&["survey"]);
+        let mut arguments = backup_arguments(&["survey"]);
         if trusted.contains(&member.host.id) {
             arguments.push("--even-if-outvoted".to_owned());
         }
@@ -43,7 +43,10 @@ pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member,
 /// `failed_to_start`, which have already refused to start on their data, do not count either. The
 /// caller must list them, because the disk alone does not reveal this: a fenced node's files are
 /// intact.
-pub fn lost(disks: &[(u32, &Survey)], failed_to_start: &[u32]) -> Result<Vec<LostMember>> {
+pub fn find_lost_members(
+    disks: &[(u32, &Survey)],
+    failed_to_start: &[u32],
+) -> Result<Vec<LostMember>> {
     let newest = disks.iter().max_by_key(|(_, survey)| survey.configuration);
     let (_, newest) = newest.expect("at least one disk was read");
     let disk_of = |id: u32| disks.iter().find(|(other, _)| *other == id).map(|(_, survey)| *survey);
@@ -73,18 +76,18 @@ pub fn lost(disks: &[(u32, &Survey)], failed_to_start: &[u32]) -> Result<Vec<Los
 }
 
 /// Merges the data of the stopped nodes into a backup. The host with the newest snapshot does the
-/// work. The other nodes' log entries are relayed to it through the directory `local` on this
+/// work. The other nodes' log entries are relayed to it through the directory `local_dir` on this
 /// machine.
 pub async fn merge(
-    found: &[(Member, Survey)],
-    local: &Path,
+    disks: &[(Member, Survey)],
+    local_dir: &Path,
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
 ) -> Result<(CopiedSnapshot, MergeReport)> {
-    let newest = found.iter().max_by_key(|(_, survey)| (survey.snapshot_below, survey.last_slot));
+    let newest = disks.iter().max_by_key(|(_, survey)| (survey.snapshot_below, survey.last_slot));
     let (base, survey) = newest.expect("the caller found at least one disk with data");
     base.call("create a temporary directory", ClearRecovery { keeps_dir: true }).await?;
-    let merged = merge_on((base, survey), found, local, out, progress).await;
+    let merged = merge_on((base, survey), disks, local_dir, out, progress).await;
     // The directory holds client data, so remove it even after an error.
     if let Err(error) =
         base.call("remove the temporary directory", ClearRecovery { keeps_dir: false }).await
@@ -100,48 +103,49 @@ pub async fn merge(
 /// resulting backup to `out`.
 async fn merge_on(
     (base, survey): (&Member, &Survey),
-    found: &[(Member, Survey)],
-    local: &Path,
+    disks: &[(Member, Survey)],
+    local_dir: &Path,
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
 ) -> Result<(CopiedSnapshot, MergeReport)> {
     let in_data_dir = |name: &str| base.host.data_dir.join(name).display().to_string();
     let merged_dir = in_data_dir(&format!("{}/snapshots", layout::RECOVERY));
-    let mut arguments = backup(&["merge", "--into", &merged_dir]);
-    for (member, _) in found.iter().filter(|(member, _)| member.host.id != base.host.id) {
-        copy_log((member, base), survey.snapshot_below, local, progress).await?;
+    let mut arguments = backup_arguments(&["merge", "--into", &merged_dir]);
+    for (member, _) in disks.iter().filter(|(member, _)| member.host.id != base.host.id) {
+        copy_log((member, base), survey.snapshot_below, local_dir, progress).await?;
         arguments.push(in_data_dir(&layout::recovered_log(member.host.id)));
     }
-    let doing = "merge the data from the disks";
-    progress.step(&base.host.name, doing);
-    let merged: MergeReport = base.run_node_command(doing, arguments, READ_SECONDS_MAX).await?;
-    let doing = "copy the recovered data";
-    let arguments = backup(&["send", &merged.below.to_string(), "--dir", &merged_dir]);
+    let action = "merge the data from the disks";
+    progress.step(&base.host.name, action);
+    let merged: MergeReport = base.run_node_command(action, arguments, READ_SECONDS_MAX).await?;
+    let action = "copy the recovered data";
+    let arguments = backup_arguments(&["send", &merged.below.to_string(), "--dir", &merged_dir]);
     let on_received = progress.transfer(&base.host.name, "copy");
-    let received = base.session.download(doing, arguments, out, &on_received).await?;
-    Ok((copied(doing, base, received)?, merged))
+    let received = base.session.download(action, arguments, out, &on_received).await?;
+    Ok((snapshot_metadata(action, base, received)?, merged))
 }
 
 /// Copies a stopped node's log to another host, starting at slot `from`.
 async fn copy_log(
     (member, to): (&Member, &Member),
     from: u64,
-    local: &Path,
+    local_dir: &Path,
     progress: &Progress,
 ) -> Result<()> {
     let name = &member.host.name;
-    let temporary = local.join(format!("{name}.log"));
+    let temporary = local_dir.join(format!("{name}.log"));
     let (temporary, mut file) = local_file::create_private(&temporary).map_err(|cause| {
-        Error::usage(format!("cannot write a temporary file in {}", local.display())).because(cause)
+        Error::usage(format!("cannot write a temporary file in {}", local_dir.display()))
+            .because(cause)
     })?;
-    let arguments = backup(&["log", &from.to_string()]);
+    let arguments = backup_arguments(&["log", &from.to_string()]);
     let on_received = progress.transfer(name, "read the log");
-    let doing = "copy the log entries";
-    member.session.download(doing, arguments, &mut file, &on_received).await?;
+    let action = "copy the log entries";
+    member.session.download(action, arguments, &mut file, &on_received).await?;
     let log = BackupFile::open(temporary.path())?;
     let on_sent = progress.transfer(&to.host.name, "copy the log");
     let place = PutTarget::RecoveredLog { id: member.host.id };
-    to.session.upload(doing, &log.path, place, &log.digest, &on_sent).await
+    to.session.upload(action, &log.path, place, &log.digest, &on_sent).await
 }
 
 #[cfg(test)]
@@ -182,15 +186,15 @@ mod tests {
     #[test]
     fn corrupt_disks_do_not_count_toward_a_majority() {
         let (intact, corrupt) = (disk(None), disk(Some("bad checksum")));
-        let rejected = lost(&[(2, &intact), (3, &intact)], &[]).unwrap_err();
+        let rejected = find_lost_members(&[(2, &intact), (3, &intact)], &[]).unwrap_err();
         assert!(
             rejected
                 .advice()
                 .to_string()
                 .starts_with("start these voters with `paxosctl start -n n2,n3`")
         );
-        assert!(lost(&[(2, &intact), (3, &intact)], &[2]).is_ok(), "n2 is fenced");
-        let lost = lost(&[(2, &corrupt), (3, &intact)], &[]).unwrap();
+        assert!(find_lost_members(&[(2, &intact), (3, &intact)], &[2]).is_ok(), "n2 is fenced");
+        let lost = find_lost_members(&[(2, &corrupt), (3, &intact)], &[]).unwrap();
         let names: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
         assert_eq!(names, ["n1", "n4"]);
     }

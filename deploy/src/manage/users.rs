@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::admin::Request;
-use api::format::{counted, sanitize_text};
+use api::format::{pluralize, sanitize_text};
 use api::users::{NodeUsers, UserList};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use paxos_host::protocol::Output;
@@ -71,23 +71,23 @@ impl<N: Node> Nodes<N> {
         let read = async |node: &N| {
             Ok(Users { cluster_uuid: node.cluster_uuid().await?, list: list(node).await? })
         };
-        self.agree("cannot read the users, so nothing was changed", read).await
+        self.query_until_agreement("cannot read the users, so nothing was changed", read).await
     }
 
     /// Applies a user change that was planned against `users`. After a [`Kind::Unknown`] error, the
     /// change may have taken effect, or may still do so.
     pub async fn change(&self, users: &Users, change: &Change) -> Result<()> {
-        let doing = format!("cannot {change}");
+        let headline = format!("cannot {change}");
         let attempt = async |node: &N| {
             if node.cluster_uuid().await? != users.cluster_uuid {
                 return Err(Error::new(Kind::Guard, "the node belongs to another cluster"));
             }
-            attempt(node, change).await
+            attempt_change(node, change).await
         };
-        match self.agree(&doing, attempt).await {
+        match self.query_until_agreement(&headline, attempt).await {
             Ok(Verdict::Done) => Ok(()),
-            Ok(Verdict::Rejected(message)) => Err(Error::usage(doing).because(message)),
-            Ok(Verdict::Conflict) => Err(Error::new(Kind::Outdated, doing)
+            Ok(Verdict::Rejected(message)) => Err(Error::usage(headline).because(message)),
+            Ok(Verdict::Conflict) => Err(Error::new(Kind::Outdated, headline)
                 .because("another operator changed this user concurrently")
                 .hint("`paxosctl user list` shows the users")),
             Err(error) => Err(Error { causes: error.causes, ..change.unknown_outcome() }),
@@ -99,7 +99,11 @@ impl<N: Node> Nodes<N> {
     }
 
     /// Queries all nodes repeatedly until enough of them have given the same response.
-    async fn agree<T: Eq>(&self, doing: &str, query: impl AsyncFn(&N) -> Result<T>) -> Result<T> {
+    async fn query_until_agreement<T: Eq>(
+        &self,
+        headline: &str,
+        query: impl AsyncFn(&N) -> Result<T>,
+    ) -> Result<T> {
         let began = Instant::now();
         let query_after = async |pause: Duration, index: usize| {
             tokio::time::sleep(pause).await;
@@ -126,12 +130,12 @@ impl<N: Node> Nodes<N> {
                 pending.push(query_after(RETRY_INTERVAL, index));
             }
         }
-        Err(self.no_agreement(doing, responses.into_values().map(Result::err).collect()))
+        Err(self.no_agreement_error(headline, responses.into_values().map(Result::err).collect()))
     }
 
     /// Returns the error to report when too few nodes gave the same response, with one cause per
     /// node. `errors` holds each node's last error, or `None` if the node responded.
-    fn no_agreement(&self, doing: &str, errors: Vec<Option<Error>>) -> Error {
+    fn no_agreement_error(&self, headline: &str, errors: Vec<Option<Error>>) -> Error {
         let responded = errors.iter().filter(|error| error.is_none()).count();
         let is_ssh_error = |error: &&Error| error.kind == Kind::Ssh;
         let unreached = errors.iter().flatten().filter(is_ssh_error).count();
@@ -139,16 +143,16 @@ impl<N: Node> Nodes<N> {
             0 if unreached == errors.len() => {
                 let with_hints = errors.iter().flatten().find(|error| !error.hints.is_empty());
                 let hints = with_hints.map(|error| error.hints.clone()).unwrap_or_default();
-                Error { hints, ..Error::new(Kind::Ssh, doing) }
+                Error { hints, ..Error::new(Kind::Ssh, headline) }
             }
-            0 => Error::new(Kind::Unavailable, doing)
+            0 => Error::new(Kind::Unavailable, headline)
                 .because("users are stored in the replicated log, so a majority of the nodes must be \
                      available")
                 .hint("`paxosctl status` shows what is wrong. A new cluster needs `paxosctl up` first"),
-            _ => Error::new(if unreached > 0 { Kind::Ssh } else { Kind::Remote }, doing)
+            _ => Error::new(if unreached > 0 { Kind::Ssh } else { Kind::Remote }, headline)
                 .because(format!(
                     "{} must give the same response, because a single host could be compromised",
-                    counted(CONFIRMATIONS, "node")
+                    pluralize(CONFIRMATIONS, "node")
                 ))
                 .hint("to trust a single host, select it with `-n NODE`"),
         };
@@ -167,7 +171,7 @@ impl<N: Node> Nodes<N> {
 }
 
 /// Sends a user change to a node, unless the node's user list already shows its outcome.
-async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
+async fn attempt_change(node: &impl Node, change: &Change) -> Result<Verdict> {
     let before = list(node).await?;
     if let Some(verdict) = evaluate(change, &before) {
         return Ok(verdict);

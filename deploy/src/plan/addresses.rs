@@ -48,7 +48,10 @@ impl Addresses {
 /// Returns the addresses that the members use to reach each other, by node id. If no node is
 /// running, the addresses come from the copy of the inventory that the last `up` saved on the
 /// hosts.
-pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<u32, Addresses> {
+pub(super) fn known_addresses(
+    live: Option<&Configuration>,
+    facts: &AllFacts,
+) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
         let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
             let hosts = hosts::hosts_from_saved_copy(&facts.previous_inventory);
@@ -79,7 +82,7 @@ pub(super) fn change(
     let (in_log, wanted) = (known.get(&host.id)?.clone(), Addresses::of(host));
     let until_restart = match restarts {
         true if needs_ipv6(host, facts) => in_log.clone(),
-        true => wanted.with_ports_of(&listens_on(facts).unwrap_or_else(|| in_log.clone())),
+        true => wanted.with_ports_of(&listen_addresses(facts).unwrap_or_else(|| in_log.clone())),
         false => wanted.clone(),
     };
     (in_log != wanted || until_restart != wanted).then_some([in_log, until_restart, wanted])
@@ -89,12 +92,12 @@ pub(super) fn change(
 /// address is unusable until it restarts.
 pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
     let is_ipv4 = |now: Addresses| !now.peer.starts_with('[');
-    host.listen.is_ipv6() && listens_on(facts).is_some_and(is_ipv4)
+    host.listen.is_ipv6() && listen_addresses(facts).is_some_and(is_ipv4)
 }
 
 /// Returns the node's listen addresses, according to its settings. Returns `None` if the node is
 /// down or is not running with its host's current settings.
-fn listens_on(facts: &Facts) -> Option<Addresses> {
+fn listen_addresses(facts: &Facts) -> Option<Addresses> {
     let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
     let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;
     let address = |key: &str| {

@@ -19,8 +19,8 @@ pub fn change(
     facts: &AllFacts,
     settings: ClusterSettings,
 ) -> Result<Plan> {
-    let doing = "change the cluster settings";
-    let leader = facts::leader(facts, doing)?;
+    let action = "change the cluster settings";
+    let leader = facts::leader(facts, action)?;
     let live = &leader.configuration;
     let is_done = settings.are_in_effect(live);
     let host = HostPlan {

@@ -27,9 +27,13 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
 pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = Vec::new();
     for host in &inventory.hosts {
-        let Some(found) = facts.get(&host.id) else { continue };
-        notes.extend(found.modification_warning(&host.name).map(|modification| modification.what));
-        notes.extend(found.problems.iter().map(|problem| diagnosis::of(host, problem).message()));
+        let Some(host_facts) = facts.get(&host.id) else { continue };
+        notes.extend(
+            host_facts.modification_warning(&host.name).map(|modification| modification.what),
+        );
+        notes.extend(
+            host_facts.problems.iter().map(|problem| diagnosis::of(host, problem).message()),
+        );
     }
     notes
 }
@@ -37,13 +41,13 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
 /// Returns a note for each difference between the inventory and the current membership `live`.
 fn notes_from_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<Message> {
     let difference = |host: &Host| match membership_of(host.id, facts) {
-        Membership::Removed => Some(membership::removed(&host.name, host.id)),
+        Membership::Removed => Some(membership::removed_hint(&host.name, host.id)),
         _ => difference(host, live),
     };
     let unlisted_members =
         live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
     let notes = inventory.hosts.iter().filter_map(difference);
-    notes.chain(unlisted_members.map(membership::not_in_inventory)).collect()
+    notes.chain(unlisted_members.map(membership::not_in_inventory_hint)).collect()
 }
 
 /// Returns a note if the host's entry in the membership `live` does not match the inventory.
@@ -52,7 +56,7 @@ pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
         hosts::MemberRole::Voter => MemberRole::Voter,
         hosts::MemberRole::Learner => MemberRole::Learner,
     };
-    membership::difference(&host.name, host.id, Some(wanted), live)
+    membership::difference_hint(&host.name, host.id, Some(wanted), live)
 }
 
 /// Returns a note for each host that is not a member, based on the files on the hosts. Used when no
@@ -70,7 +74,7 @@ fn notes_from_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
                 )
                 .about(name),
             ),
-            Membership::Removed => Some(membership::removed(name, id)),
+            Membership::Removed => Some(membership::removed_hint(name, id)),
         }
     };
     inventory.hosts.iter().filter_map(note).collect()

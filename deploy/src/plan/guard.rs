@@ -39,7 +39,7 @@ pub fn voters(
         Some(newest) => newest.voters().map(|m| (m.id, newest.name_of(m.id))).collect(),
         None => hosts
             .iter()
-            .filter(|host| host.votes())
+            .filter(|host| host.is_voter())
             .map(|host| (host.id, host.name.clone()))
             .collect(),
     };
@@ -79,19 +79,19 @@ pub fn may_stop(voters: &[Voter], nodes: &BTreeSet<u32>) -> Result<(), String> {
     if !voters.iter().any(is_selected_and_may_run) {
         return Ok(());
     }
-    keeps_quorum(voters, nodes, 0, voters.len(), "stopping")
+    ensure_quorum_remains(voters, nodes, 0, voters.len(), "stopping")
 }
 
 /// Fails if the healthy voters would not form a quorum after a membership change that removes the
 /// voters in `leaving` and adds `joining` new voters that have already caught up.
 pub fn may_change(voters: &[Voter], joining: usize, leaving: &BTreeSet<u32>) -> Result<(), String> {
     let staying = voters.iter().filter(|voter| !leaving.contains(&voter.id)).count();
-    keeps_quorum(voters, leaving, joining, staying + joining, "removing")
+    ensure_quorum_remains(voters, leaving, joining, staying + joining, "removing")
 }
 
 /// Checks that the healthy voters not in `nodes`, plus `joining` new ones, form a quorum of `count`
 /// voters. `verb` names the action on `nodes` in the error message, for example "removing".
-fn keeps_quorum(
+fn ensure_quorum_remains(
     voters: &[Voter],
     nodes: &BTreeSet<u32>,
     joining: usize,
@@ -100,16 +100,17 @@ fn keeps_quorum(
 ) -> Result<(), String> {
     let (leaving, staying): (Vec<_>, Vec<_>) = voters.iter().partition(|v| nodes.contains(&v.id));
     let unhealthy: Vec<_> = staying.iter().filter(|v| v.state != NodeState::CaughtUp).collect();
-    let left = staying.len() - unhealthy.len() + joining;
+    let remaining = staying.len() - unhealthy.len() + joining;
     let needed = count / 2 + 1;
-    if left >= needed {
+    if remaining >= needed {
         return Ok(());
     }
     let unhealthy: String = unhealthy.iter().map(|v| format!("{} {}; ", v.name, v.state)).collect();
     let leaving: Vec<&str> = leaving.iter().map(|voter| voter.name.as_str()).collect();
-    let plural = if left == 1 { "" } else { "s" };
+    let plural = if remaining == 1 { "" } else { "s" };
     Err(format!(
-        "{unhealthy}{verb} {} leaves {left} caught-up voter{plural} of {count}, but a quorum needs {needed}",
+        "{unhealthy}{verb} {} leaves {remaining} caught-up voter{plural} of {count}, but a quorum \
+         needs {needed}",
         leaving.join(" and ")
     ))
 }

@@ -25,9 +25,9 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
             Some(_) => Ok(Vec::new()),
             None => check_installed(host, facts).map(|()| vec![Step::Start]),
         })?;
-    let is_silent = |found: &Facts| found.report() == NodeReport::Unresponsive;
-    let silent = hosts.iter().filter(|host| facts.get(&host.id).is_some_and(is_silent));
-    plan.notes.extend(silent.map(|host| health::frozen_hint(&host.name)));
+    let is_unresponsive = |host_facts: &Facts| host_facts.report() == NodeReport::Unresponsive;
+    let unresponsive = hosts.iter().filter(|host| facts.get(&host.id).is_some_and(is_unresponsive));
+    plan.notes.extend(unresponsive.map(|host| health::frozen_hint(&host.name)));
     Ok(plan)
 }
 
@@ -155,9 +155,9 @@ fn ensure_same_version<'a>(
 ) -> Result<()> {
     let mut expected = None;
     for host in hosts.iter().filter(|host| membership_of(host.id, facts) == Membership::Member) {
-        let Some(found) = facts.get(&host.id) else { continue };
+        let Some(host_facts) = facts.get(&host.id) else { continue };
         let previous = target(host).map(version_of);
-        let Some(after) = previous.or_else(|| current_version(found)) else { continue };
+        let Some(after) = previous.or_else(|| current_version(host_facts)) else { continue };
         let (first_host, first) = expected.get_or_insert((host, after.clone()));
         if *first != after {
             return Err(Error::new(Kind::Guard, "cannot roll back all nodes to the same release")
@@ -285,25 +285,26 @@ pub(super) fn plan(
 ) -> Result<Plan> {
     let mut plan = Plan::new(inventory, facts, goal);
     for host in &inventory.hosts {
-        let Some(found) = facts.get(&host.id) else { continue };
+        let Some(host_facts) = facts.get(&host.id) else { continue };
         let is_member = membership_of(host.id, facts) == Membership::Member;
         let is_selected = is_member && selected.iter().any(|other| other.id == host.id);
         let steps = if is_selected {
-            preconditions::usable_dirs(&[host], facts).map_err(|error| {
+            preconditions::ensure_usable_dirs(&[host], facts).map_err(|error| {
                 error.and_hint("to start the other nodes now, select them with `-n`")
             })?;
-            steps(host, found).map_err(|error| lost_cluster::explain(error, inventory, facts))?
+            steps(host, host_facts)
+                .map_err(|error| lost_cluster::explain(error, inventory, facts))?
         } else {
             Vec::new()
         };
         if steps.iter().any(|step| matches!(step, Step::Restart { .. })) {
             preconditions::ensure_can_restart(host, facts)?;
         }
-        if !steps.is_empty() || found.process.is_some() {
+        if !steps.is_empty() || host_facts.process.is_some() {
             plan.hosts.push(HostPlan {
                 steps,
                 is_excluded: !is_member,
-                ..HostPlan::untouched(host, found)
+                ..HostPlan::untouched(host, host_facts)
             });
         }
     }

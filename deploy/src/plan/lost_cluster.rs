@@ -53,13 +53,15 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
 /// intact files, because another release may be able to start from them.
 pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
     let is_lost = |host: &&Host| {
-        let Some(found) = facts.get(&host.id).filter(|found| found.process.is_none()) else {
+        let Some(host_facts) =
+            facts.get(&host.id).filter(|host_facts| host_facts.process.is_none())
+        else {
             return false;
         };
-        match StartFailure::of(host, found) {
+        match StartFailure::of(host, host_facts) {
             Some(failure) => failure.data() == DataState::Lost,
             // The host has no trace of a node, so it is new or was reinstalled.
-            None => found.data == Data::Blank,
+            None => host_facts.data == Data::Blank,
         }
     };
     let lost_count = inventory.voters().filter(is_lost).count();
@@ -83,7 +85,7 @@ pub(super) fn explain(error: Error, inventory: &Inventory, facts: &AllFacts) -> 
 /// true if the operator's machine has a record of this inventory's cluster having been created.
 pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
     let has_step =
-        |which: fn(&Step) -> bool| plan.hosts.iter().any(|it| it.steps.iter().any(which));
+        |predicate: fn(&Step) -> bool| plan.hosts.iter().any(|it| it.steps.iter().any(predicate));
     let is_empty_cluster = has_step(|step| *step == Step::WriteInitialMembers)
         && !has_step(|step| matches!(step, Step::CopyBackup(_)))
         && facts.values().all(is_empty);
@@ -94,23 +96,23 @@ pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
 
 /// Returns whether the host has no data, and no benign cause such as an unmounted volume or a moved
 /// directory explains that.
-fn is_empty(found: &Facts) -> bool {
-    found.data == Data::Blank
-        && found.process.is_none()
-        && found.data_left_in.is_none()
-        && found.backup.is_none()
-        && !found.files.contains_key(layout::WIPING)
-        && found.problems.iter().all(|problem| problem.cause != Cause::Unmounted)
-        && match found.data_volume {
+fn is_empty(host_facts: &Facts) -> bool {
+    host_facts.data == Data::Blank
+        && host_facts.process.is_none()
+        && host_facts.data_left_in.is_none()
+        && host_facts.backup.is_none()
+        && !host_facts.files.contains_key(layout::WIPING)
+        && host_facts.problems.iter().all(|problem| problem.cause != Cause::Unmounted)
+        && match host_facts.data_volume {
             Volume::Same => true,
             // If there is a member list, a node has run here, and its volume may just be unmounted.
-            Volume::Unrecorded => !found.files.contains_key(layout::MEMBERS),
+            Volume::Unrecorded => !host_facts.files.contains_key(layout::MEMBERS),
             Volume::NotMounted { .. } | Volume::Other { .. } => false,
         }
 }
 
 fn has_orphaned_boot_entry(facts: &AllFacts) -> bool {
-    facts.values().any(|found| found.has_orphaned_boot_entry)
+    facts.values().any(|host_facts| host_facts.has_orphaned_boot_entry)
 }
 
 fn remedy(facts: &AllFacts) -> String {

@@ -20,8 +20,8 @@ use hosts::Host;
 use serde::Serialize;
 
 use super::preconditions::{
-    OTHER_DIR_HINT, TRY_LATER_HINT, empty_disk_hint, free_id, move_data_away_hint,
-    separate_machines, unknown_files, usable_dirs,
+    OTHER_DIR_HINT, TRY_LATER_HINT, describe_unknown_files, empty_disk_hint,
+    ensure_separate_machines, ensure_usable_dirs, free_id, move_data_away_hint,
 };
 use super::up::{Cluster, host_plan, needs_inventory_copy};
 use super::{
@@ -55,7 +55,7 @@ struct MembershipPlanner<'a> {
     facts: &'a AllFacts,
     leader: &'a NodeStatus,
     live: &'a Configuration,
-    doing: String,
+    action: String,
 }
 
 pub fn add(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
@@ -78,7 +78,7 @@ pub fn promote(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
 pub fn remove(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
     let planner =
         MembershipPlanner::new(desired, facts, format!("remove {name} from the cluster"))?;
-    let departing = planner.departing(name, None)?;
+    let departing = planner.find_departing_member(name, None)?;
     if departing.is_voter {
         planner.check_quorum(&departing, 0).map_err(|error| {
             error.hint(format!(
@@ -94,15 +94,15 @@ pub fn remove(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resul
 /// Plans replacing a voter with a host from the inventory, in a single log entry.
 pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &str) -> Result<Plan> {
     let planner = MembershipPlanner::new(desired, facts, format!("replace {old} with {new}"))?;
-    replacement(&planner, old, new)
+    plan_replacement(&planner, old, new)
 }
 
 /// Builds the plan in which the host `new` joins the cluster and replaces the member `old` as a
 /// voter.
-fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
+fn plan_replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
     let host = planner.host(new)?;
     planner.ensure_voter_in_inventory(host, Verb::MemberReplace.with(old).with(new))?;
-    let departing = planner.departing(old, Some(host.id))?;
+    let departing = planner.find_departing_member(old, Some(host.id))?;
     if departing.is_member && !departing.is_voter {
         let cause = format!("{old} is a learner, and only voters can be replaced");
         return Err(planner.error(Kind::Usage, &departing.name, cause).hint(format!(
@@ -138,14 +138,14 @@ impl<'a> MembershipPlanner<'a> {
     fn new(
         desired: &'a DesiredState<'a>,
         facts: &'a AllFacts,
-        doing: String,
+        action: String,
     ) -> Result<MembershipPlanner<'a>> {
-        let leader = facts::leader(facts, &doing)?;
-        Ok(MembershipPlanner { desired, facts, leader, live: &leader.configuration, doing })
+        let leader = facts::leader(facts, &action)?;
+        Ok(MembershipPlanner { desired, facts, leader, live: &leader.configuration, action })
     }
 
     fn error(&self, kind: Kind, host: &str, cause: impl fmt::Display) -> Error {
-        Error::new(kind, format!("cannot {}", self.doing)).on(host).because(cause)
+        Error::new(kind, format!("cannot {}", self.action)).on(host).because(cause)
     }
 
     /// Returns the host with this name. If it is not in the inventory, the error shows the lines to
@@ -163,7 +163,7 @@ impl<'a> MembershipPlanner<'a> {
 
     /// Fails if the inventory lists the host as a learner, because `command` would make it a voter.
     fn ensure_voter_in_inventory(&self, host: &Host, command: Command) -> Result<()> {
-        if host.votes() {
+        if host.is_voter() {
             return Ok(());
         }
         let name = &host.name;
@@ -207,7 +207,7 @@ impl<'a> MembershipPlanner<'a> {
     /// Finds the member to remove, by its name in the log or the inventory, or by an id such as
     /// `3`. Both `3` and `n3` also match a member that an interrupted command already removed.
     /// Never matches the id `new`, which belongs to the member's replacement.
-    fn departing(&self, name: &str, new: Option<u32>) -> Result<DepartingMember> {
+    fn find_departing_member(&self, name: &str, new: Option<u32>) -> Result<DepartingMember> {
         let live = self.live;
         let is_not_new = |id: &u32| Some(*id) != new;
         let inventory = self.desired.inventory;
@@ -275,7 +275,7 @@ impl<'a> MembershipPlanner<'a> {
     fn admit(&self, host: &Host) -> Result<Plan> {
         self.ensure_unique_name_and_addresses(host, None)?;
         let mut plan = self.plan_join(host)?;
-        if host.votes() && !self.live.is_voter(host.id) {
+        if host.is_voter() && !self.live.is_voter(host.id) {
             plan.steps.push(Step::Promote);
         }
         Ok(self.plan(vec![plan], None))
@@ -288,8 +288,8 @@ impl<'a> MembershipPlanner<'a> {
             .get(&host.id)
             .ok_or_else(|| self.error(Kind::Ssh, &host.name, "the host is unreachable over ssh"))?;
         let is_member = self.live.member(host.id).is_some();
-        separate_machines(self.desired.inventory, self.facts)?;
-        usable_dirs(&[host], self.facts)?;
+        ensure_separate_machines(self.desired.inventory, self.facts)?;
+        ensure_usable_dirs(&[host], self.facts)?;
         self.ensure_id_not_reused(host)?;
         self.ensure_usable_data(host, facts, is_member)?;
         let previous_pid = self.previous_process(host, facts)?;
@@ -414,7 +414,7 @@ impl<'a> MembershipPlanner<'a> {
             ),
             (Data::Blank | Data::Identity(_), _) => return Ok(()),
             (Data::Unidentified { files }, _) => {
-                (unknown_files(*files, host), move_data_away_hint(host))
+                (describe_unknown_files(*files, host), move_data_away_hint(host))
             }
             (Data::Unavailable { why }, _) => (why.clone(), TRY_LATER_HINT.to_owned()),
             (Data::Broken { output }, _) => (output.clone(), OTHER_DIR_HINT.to_owned()),

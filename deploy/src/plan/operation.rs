@@ -86,7 +86,7 @@ pub struct Request<'a> {
     /// True if `-n` or `-l` was given.
     pub has_selection: bool,
     /// The names passed to `-n`.
-    pub named: &'a [String],
+    pub named_hosts: &'a [String],
     /// Who is running the command. See [`crate::remote::audit::operator`].
     pub operator: String,
     /// True if the operator's machine has a record that this cluster was created.
@@ -170,7 +170,7 @@ impl<'a> Request<'a> {
             Operation::RollBack => super::roll_back(inventory, nodes, facts),
             Operation::Stop { quorum } => {
                 let plan = super::stop(inventory, nodes, facts, quorum, false)?;
-                Ok(Plan { goal: self.goal_of_stop(), ..plan })
+                Ok(Plan { goal: self.stop_goal(), ..plan })
             }
             Operation::Destroy => super::stop(inventory, nodes, facts, Quorum::MayBeLost, true),
             Operation::Member(change) => match change {
@@ -205,7 +205,7 @@ impl<'a> Request<'a> {
         if applies_inventory {
             plan.find_undone(&self.operator, facts);
         }
-        plan.find_risks(inventory, facts, self.named);
+        plan.find_risks(inventory, facts, self.named_hosts);
         let further_risks = match group {
             Group::Nodes => self.data_risks(&plan, facts),
             Group::Service(host) => service::risks(self, host, &facts[&host.id], &plan.hosts[0]),
@@ -224,17 +224,17 @@ impl<'a> Request<'a> {
         replaced_data::risks(plan, source, self.desired.inventory, facts)
     }
 
-    pub(super) fn goal_of_stop(&self) -> Goal {
+    pub(super) fn stop_goal(&self) -> Goal {
         if self.has_selection { Goal::Held } else { Goal::Stopped }
     }
 
     /// Rejects a node plan that would endanger the replicated log or the quorum.
     fn guard_cluster(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
         match self.operation {
-            Operation::Up { saved_pins } => {
+            Operation::Up { saved_pins: saved_digests } => {
                 plan.ensure_compatible_releases(facts)?;
-                if let Some(pins) = saved_pins {
-                    ensure_not_outdated(plan, pins)?;
+                if let Some(digests) = saved_digests {
+                    ensure_not_outdated(plan, digests)?;
                 }
             }
             Operation::Stop { quorum: Quorum::Keep } => self.ensure_quorum_is_kept(plan, facts)?,
@@ -255,10 +255,10 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Fails if `plan`'s inputs (inventory, binaries, host state) no longer match `saved_pins`, the
+/// Fails if `plan`'s inputs (inventory, binaries, host state) no longer match `saved_digests`, the
 /// input digests recorded in a saved plan.
-fn ensure_not_outdated(plan: &Plan, saved_pins: &BTreeMap<String, String>) -> Result<()> {
-    let changes = plan.changes_since(saved_pins).join(", ");
+fn ensure_not_outdated(plan: &Plan, saved_digests: &BTreeMap<String, String>) -> Result<()> {
+    let changes = plan.changes_since(saved_digests).join(", ");
     if changes.is_empty() {
         return Ok(());
     }

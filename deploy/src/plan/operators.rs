@@ -27,7 +27,7 @@ pub struct NamedChanges {
 
 /// A change that a plan undoes, probably because the inventory is outdated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Undone {
+pub struct UndoneChange {
     #[serde(flatten)]
     pub author: Author,
     pub changes: Vec<String>,
@@ -39,25 +39,34 @@ impl Transition {
     }
 
     pub(super) fn removes_last_receiver(&self) -> bool {
-        let has_one = |values: &Values| RECEIVERS.iter().any(|name| values.setting(name).is_some());
-        has_one(&self.existing) && !has_one(&self.wanted)
+        let has_receiver =
+            |values: &Values| RECEIVERS.iter().any(|name| values.setting(name).is_some());
+        has_receiver(&self.existing) && !has_receiver(&self.wanted)
     }
 }
 
 /// For a plan that installs the inventory's `node.toml` and release, adds the step that records
 /// this change in the host's history.
 pub(super) fn record_change(plan: &mut HostPlan, facts: &AllFacts) {
-    let found = &facts[&plan.id];
-    let release = plan.release.as_ref().map(|release| release.name()).or(found.active_release());
+    let host_facts = &facts[&plan.id];
+    let release =
+        plan.release.as_ref().map(|release| release.name()).or(host_facts.active_release());
     let wanted = Values::parse(&plan.node_toml).with_release(release);
-    record(plan, found.values.clone().with_release(found.active_release()), wanted, facts);
+    record(
+        plan,
+        host_facts.values.clone().with_release(host_facts.active_release()),
+        wanted,
+        facts,
+    );
 }
 
 /// Like [`record_change`], for a plan that rolls back to the previous release and settings.
 pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
-    let found = &facts[&plan.id];
-    let Some(previous) = found.previous.as_ref().filter(|_| plan.is_rollback()) else { return };
-    let existing = Values::parse(&found.settings).with_release(found.active_release());
+    let host_facts = &facts[&plan.id];
+    let Some(previous) = host_facts.previous.as_ref().filter(|_| plan.is_rollback()) else {
+        return;
+    };
+    let existing = Values::parse(&host_facts.settings).with_release(host_facts.active_release());
     let wanted = Values::parse(&previous.text).with_release(Some(&previous.deployment.release));
     record(plan, existing, wanted, facts);
 }
@@ -86,14 +95,14 @@ impl Plan {
         let mut undone: BTreeMap<&Author, BTreeSet<Difference>> = BTreeMap::new();
         for host in &self.hosts {
             let Transition { existing, wanted } = &host.transition;
-            let Some(found) = facts.get(&host.id) else { continue };
-            for (author, difference) in found.history.undone(existing, wanted) {
+            let Some(host_facts) = facts.get(&host.id) else { continue };
+            for (author, difference) in host_facts.history.reverted_differences(existing, wanted) {
                 if author.who != operator {
                     undone.entry(author).or_default().insert(difference.clone());
                 }
             }
         }
-        let describe = |(author, differences): (&&Author, &BTreeSet<Difference>)| Undone {
+        let describe = |(author, differences): (&&Author, &BTreeSet<Difference>)| UndoneChange {
             author: Author::clone(author),
             changes: differences.iter().map(ToString::to_string).collect(),
         };

@@ -17,7 +17,7 @@ use crate::layout;
 use crate::remote::diagnosis;
 
 /// Fails if two nodes on the same machine would use the same port or directory.
-pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_separate_machines(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let hosts = inventory.hosts.iter();
     let machines: Vec<_> =
         hosts.filter_map(|host| Some((host, &facts.get(&host.id)?.machine))).collect();
@@ -30,7 +30,7 @@ pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Resu
 
 /// Fails if a node is down and a disk that holds its directories is unusable, for example because
 /// it is mounted read-only.
-pub(super) fn usable_dirs(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_usable_dirs(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
         let Some(found) = facts.get(&host.id).filter(|facts| facts.process.is_none()) else {
             continue;
@@ -50,7 +50,7 @@ pub(super) fn is_prepared(found: &Facts) -> bool {
 }
 
 /// Fails if a `restore` was interrupted, because some nodes would start without data.
-pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let backup_name_on =
         |host: &Host| facts.get(&host.id).and_then(|facts| facts.backup.as_deref());
     let has_members = has_members(facts);
@@ -71,7 +71,10 @@ pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> 
 
 /// Fails if the cluster is new and any of its hosts could not be read, because the initial member
 /// list needs every disk's identity.
-pub(super) fn all_hosts_for_new_cluster(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_all_hosts_for_new_cluster(
+    inventory: &Inventory,
+    facts: &AllFacts,
+) -> Result<()> {
     if has_members(facts) {
         return Ok(());
     }
@@ -92,10 +95,10 @@ pub(super) fn all_hosts_for_new_cluster(inventory: &Inventory, facts: &AllFacts)
 
 /// Fails if a `destroy` was interrupted. A wipe first writes a marker file to every host, and
 /// removes the markers last.
-pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
-    let marked =
+pub(super) fn ensure_no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+    let has_wipe_marker =
         |host: &&Host| facts.get(&host.id).is_some_and(|facts| facts.files.contains_key("wiping"));
-    let Some(host) = inventory.hosts.iter().find(marked) else { return Ok(()) };
+    let Some(host) = inventory.hosts.iter().find(has_wipe_marker) else { return Ok(()) };
     Err(Error::new(Kind::Guard, "cannot start a cluster whose data was partially removed")
         .on(&*host.name)
         .because("this host reports that an earlier `paxosctl destroy` was interrupted")
@@ -108,7 +111,7 @@ pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Res
 }
 
 /// Fails if a host has unreadable data, because it may be the only copy.
-pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
         if let Some(found) = facts.get(&host.id)
             && matches!(found.data, Data::Unavailable { .. } | Data::Broken { .. })
@@ -118,8 +121,8 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
             && !matches!(failure, StartFailure::Installation { .. })
             && (found.process.is_none() || failure.data() != DataState::Lost)
         {
-            let doing = format!("cannot read {}", host.data_dir.display());
-            return Err(failure.error(Kind::Guard, &doing, host, found));
+            let headline = format!("cannot read {}", host.data_dir.display());
+            return Err(failure.error(Kind::Guard, &headline, host, found));
         }
         // If the directory has the wrong owner, report that as the cause.
         let found =
@@ -133,7 +136,7 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
             // The cluster has started before, so the disk with the node's data may just be
             // unmounted.
             Some(Data::Unidentified { files }) if has_members(facts) => (
-                unknown_files(*files, host),
+                describe_unknown_files(*files, host),
                 format!(
                     "nothing was changed. Check that the disk for {data_dir} is mounted. If \
                      another command is changing this host (check with \
@@ -141,7 +144,7 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
                 ),
             ),
             Some(Data::Unidentified { files }) => {
-                (unknown_files(*files, host), move_data_away_hint(host))
+                (describe_unknown_files(*files, host), move_data_away_hint(host))
             }
             Some(Data::Broken { output }) => (
                 output.clone(),
@@ -161,7 +164,7 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn unknown_files(files: u64, host: &Host) -> String {
+pub(super) fn describe_unknown_files(files: u64, host: &Host) -> String {
     format!(
         "{} contains {files} files, and the host has no paxos-node binary that can read them",
         host.data_dir.display()
@@ -197,7 +200,7 @@ fn set_aside_command(host: &Host) -> String {
 }
 
 /// Fails if the node id on a host's disk differs from the host's id in the inventory.
-pub(super) fn data_matches_ids(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_data_matches_ids(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     let mut disks = disks(hosts, facts);
     let Some((host, identity)) = disks.find(|(host, identity)| identity.id != host.id) else {
         return Ok(());
@@ -209,7 +212,7 @@ pub(super) fn data_matches_ids(hosts: &[&Host], facts: &AllFacts) -> Result<()> 
     let mut disks = self::disks(hosts, facts);
     let swapped_with =
         disks.find(|(other, identity)| other.id == id_on_disk && identity.id == id_in_inventory);
-    Err(unusable(host, cause).hint(match (has_started(facts), swapped_with) {
+    Err(unusable_data_error(host, cause).hint(match (has_started(facts), swapped_with) {
         (true, Some((swapped_with, _))) => format!(
             "{} has the data of {}: swap their `address` values in the inventory, or their \
              `data_dir` values if both are on one machine",
@@ -231,15 +234,15 @@ fn disks<'a>(
     hosts.iter().filter_map(move |host| Some((*host, facts.get(&host.id)?.identity()?)))
 }
 
-fn unusable(host: &Host, cause: String) -> Error {
-    let doing = format!("cannot use {}", host.data_dir.display());
-    Error::new(Kind::Guard, doing).on(&*host.name).because(cause)
+fn unusable_data_error(host: &Host, cause: String) -> Error {
+    let headline = format!("cannot use {}", host.data_dir.display());
+    Error::new(Kind::Guard, headline).on(&*host.name).because(cause)
 }
 
 /// Returns the cluster uuid that all formatted hosts share, or `None` if no host is formatted.
 /// Fails unless at least one of those hosts has a file that `paxosctl` wrote for this inventory,
 /// because otherwise the data may belong to another cluster.
-pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<String>> {
+pub(super) fn ensure_one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<String>> {
     let mut disks = disks(hosts, facts);
     let Some((host, Identity { cluster_uuid, .. })) = disks.next() else { return Ok(None) };
     if let Some((other, identity)) = disks.find(|(_, other)| other.cluster_uuid != *cluster_uuid) {
@@ -247,7 +250,7 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
             "the data belongs to cluster {}, but the data of {} belongs to cluster {cluster_uuid}",
             identity.cluster_uuid, host.name
         );
-        return Err(unusable(other, cause).hint(OTHER_DIR_HINT));
+        return Err(unusable_data_error(other, cause).hint(OTHER_DIR_HINT));
     }
     let proves_ownership = |facts: &Facts| {
         let is_installed =
@@ -262,7 +265,7 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
         "the data belongs to cluster {cluster_uuid}, but nothing in {deploy_dir} or on any other \
          host confirms that this is the inventory's cluster"
     );
-    Err(unusable(host, cause).hint(format!(
+    Err(unusable_data_error(host, cause).hint(format!(
         "if this data belongs to {name}, confirm it with `paxosctl exec -n {name} -- 'mkdir -p \
          {deploy_dir} && touch {deploy_dir}/inventory.toml'`, with sudo if your login needs it. \
          Then run the command again. Otherwise, {OTHER_DIR_HINT}"
@@ -272,7 +275,7 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
 /// Fails if a host has a different cluster name than the inventory. The operator confirms a
 /// `destroy` with the name in the inventory, but an inventory copied from another cluster may still
 /// list that cluster's hosts.
-pub(super) fn same_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_same_cluster_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let name = &inventory.cluster.name;
     for host in &inventory.hosts {
         let found = facts.get(&host.id).and_then(|found| found.values.setting("cluster"));
@@ -291,7 +294,7 @@ pub(super) fn same_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
 
 /// Fails if a node's data is still in its previous `data_dir`. A copy in the new directory is not
 /// enough, because the copy may be missing the node's latest Paxos promises.
-pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in members {
         let Some(facts) = facts.get(&host.id) else { continue };
         let Some(old) = &facts.data_left_in else { continue };
@@ -316,7 +319,7 @@ pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Resu
 
 /// Fails if a member has a blank disk although the cluster has started before. Blank disks are
 /// expected until the first `up` has written a member list.
-pub(super) fn no_lost_disk(
+pub(super) fn ensure_no_lost_disk(
     inventory: &Inventory,
     members: &[&Host],
     facts: &AllFacts,
@@ -332,8 +335,8 @@ pub(super) fn no_lost_disk(
     let Some(lost) = members.iter().copied().find(is_blank) else { return Ok(()) };
     let is_member =
         facts::statuses(facts).any(|status| status.configuration.member(lost.id).is_some());
-    let doing = "cannot start a node of an existing cluster with an empty data directory";
-    let mut error = Error::new(Kind::Guard, doing).on(&*lost.name).because(format!(
+    let headline = "cannot start a node of an existing cluster with an empty data directory";
+    let mut error = Error::new(Kind::Guard, headline).on(&*lost.name).because(format!(
         "{} holds no data for this node, but the cluster already exists: {} is a member",
         lost.data_dir.display(),
         started_host.name
@@ -360,7 +363,7 @@ pub(super) fn no_lost_disk(
 pub(super) fn ensure_can_restart(host: &Host, facts: &AllFacts) -> Result<()> {
     let Some(found) = facts.get(&host.id) else { return Ok(()) };
     if let Data::Broken { .. } = found.data {
-        return readable_data(&[host], facts);
+        return ensure_readable_data(&[host], facts);
     }
     if let Some(failure) = StartFailure::of(host, found)
         && failure.is_access_denied()
@@ -435,7 +438,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
             ),
         };
     }
-    if host.limits.memory_max.is_some() && !supervisor.limits_memory {
+    if host.limits.memory_max.is_some() && !supervisor.can_limit_memory {
         return unsupported(
             "memory_max requires a systemd version and setup that can limit the node's memory, \
              which this host lacks",

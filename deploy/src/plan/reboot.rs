@@ -11,31 +11,33 @@ use crate::discovery::machine::goes_down_with;
 use crate::error::{Error, Kind, Result};
 use crate::remote::diagnosis;
 
-/// Plans rebooting the machines that `hosts` run on. `own` is the machine that `paxosctl` is
-/// running on.
+/// Plans rebooting the machines that `hosts` run on. `local_machine` is the machine that `paxosctl`
+/// is running on.
 pub fn reboot(
     inventory: &Inventory,
     hosts: &[&Host],
     facts: &AllFacts,
-    own: &Machine,
+    local_machine: &Machine,
 ) -> Result<Plan> {
-    let mut plan = installed::plan(inventory, hosts, facts, Goal::Restarted, |host, found| {
-        if goes_down_with(own, &found.machine) {
-            return Err(cannot_reboot(host, "paxosctl is running on this machine")
-                .hint("run the command on another machine, or select the other hosts with `-n`"));
-        }
-        let reboot = Step::Reboot { machine: machine_of(host, inventory, hosts, facts)? };
-        if stays_stopped(found) {
-            return Ok(vec![reboot]);
-        }
-        preconditions::ensure_can_restart(host, facts)?;
-        starts_at_boot(host, found)?;
-        Ok(match (&found.process, &found.supervisor.unconfirmed) {
-            (None, _) => vec![Step::Start, reboot],
-            (_, Some(_)) => vec![Step::Confirm, reboot],
-            (_, None) => vec![reboot],
-        })
-    })?;
+    let mut plan =
+        installed::plan(inventory, hosts, facts, Goal::Restarted, |host, host_facts| {
+            if goes_down_with(local_machine, &host_facts.machine) {
+                return Err(cannot_reboot(host, "paxosctl is running on this machine").hint(
+                    "run the command on another machine, or select the other hosts with `-n`",
+                ));
+            }
+            let reboot = Step::Reboot { machine: machine_of(host, inventory, hosts, facts)? };
+            if stays_stopped(host_facts) {
+                return Ok(vec![reboot]);
+            }
+            preconditions::ensure_can_restart(host, facts)?;
+            ensure_starts_at_boot(host, host_facts)?;
+            Ok(match (&host_facts.process, &host_facts.supervisor.unconfirmed) {
+                (None, _) => vec![Step::Start, reboot],
+                (_, Some(_)) => vec![Step::Confirm, reboot],
+                (_, None) => vec![reboot],
+            })
+        })?;
     for host in plan.hosts.iter_mut().filter(|host| stays_stopped(&facts[&host.id])) {
         host.is_excluded = true;
         let name = &host.name;
@@ -45,8 +47,8 @@ pub fn reboot(
     Ok(plan)
 }
 
-fn stays_stopped(found: &Facts) -> bool {
-    found.process.is_none() && found.supervisor.is_stopped
+fn stays_stopped(host_facts: &Facts) -> bool {
+    host_facts.process.is_none() && host_facts.supervisor.is_stopped
 }
 
 /// Returns the lowest id among the hosts that share a machine with `host`. Fails unless all of them
@@ -59,9 +61,10 @@ fn machine_of(
 ) -> Result<u32> {
     let (machine, mut lowest) = (&facts[&host.id].machine, host.id);
     for other in &inventory.hosts {
-        let found = facts.get(&other.id).filter(|found| goes_down_with(&found.machine, machine));
-        let Some(found) = found else { continue };
-        if !goes_down_with(machine, &found.machine) {
+        let host_facts =
+            facts.get(&other.id).filter(|host_facts| goes_down_with(&host_facts.machine, machine));
+        let Some(host_facts) = host_facts else { continue };
+        if !goes_down_with(machine, &host_facts.machine) {
             return Err(cannot_reboot(
                 host,
                 &format!("{} runs in a container on this host", other.name),
@@ -78,12 +81,12 @@ fn machine_of(
 }
 
 /// Fails unless the host would start its node automatically after a reboot.
-fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
-    if let Some(problem) = found.problems.iter().find(|it| diagnosis::prevents_start(it)) {
+fn ensure_starts_at_boot(host: &Host, host_facts: &Facts) -> Result<()> {
+    if let Some(problem) = host_facts.problems.iter().find(|it| diagnosis::prevents_start(it)) {
         return Err(diagnosis::of(host, problem).into_error());
     }
-    check_installed(host, found)?;
-    let (name, supervisor) = (&host.name, &found.supervisor);
+    check_installed(host, host_facts)?;
+    let (name, supervisor) = (&host.name, &host_facts.supervisor);
     let error = cannot_reboot(host, "nothing would start the node after the reboot");
     if supervisor.available_boot == Boot::None {
         return Err(error.hint(message!(Verb::Check.on(name), " shows what the host needs")));

@@ -11,10 +11,10 @@ impl Plan {
         self.goal = Goal::Reloaded;
         self.unfinished_store_version = None;
         for host in self.hosts.iter_mut().filter(|host| !host.steps.is_empty()) {
-            let found = &facts[&host.id];
+            let host_facts = &facts[&host.id];
             // Reject address changes, because the new certificate would be valid only for the new
             // address, which takes a restart to apply.
-            if !found.has_settings() || host.new_addresses().is_some() {
+            if !host_facts.has_settings() || host.new_addresses().is_some() {
                 return Err(Error::usage("cannot apply the settings without a restart")
                     .on(&*host.name)
                     .because("the node is not installed, or the inventory changes its addresses")
@@ -22,14 +22,14 @@ impl Plan {
             }
             let changes_access =
                 host.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. }));
-            let write_access = Step::WriteAccess { reloads: found.process.is_some() };
+            let write_access = Step::WriteAccess { reloads: host_facts.process.is_some() };
             host.steps.retain(|step| match step {
-                Step::TryBackup => found.process.is_some(),
+                Step::TryBackup => host_facts.process.is_some(),
                 step => matches!(step, Step::SetUpBackups { .. } | Step::StopBackups),
             });
             host.steps.extend(changes_access.then_some(write_access));
             let (_, new_access) = config::split_node_toml(&host.node_toml);
-            host.node_toml = found.settings.clone() + new_access;
+            host.node_toml = host_facts.settings.clone() + new_access;
             host.release = None;
             host.deployment = None;
             operators::record_change(host, facts);

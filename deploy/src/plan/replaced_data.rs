@@ -30,9 +30,11 @@ pub(super) fn risks(
     facts: &AllFacts,
 ) -> Vec<Risk> {
     let mut risks = Vec::new();
-    for planned in plan.hosts.iter().filter(|it| it.steps.contains(&Step::Format)) {
-        if let (Some(host), Some(found)) = (planned.host(inventory), facts.get(&planned.id)) {
-            risks.extend(risk(host, found, source));
+    for host_plan in plan.hosts.iter().filter(|it| it.steps.contains(&Step::Format)) {
+        if let (Some(host), Some(host_facts)) =
+            (host_plan.host(inventory), facts.get(&host_plan.id))
+        {
+            risks.extend(risk(host, host_facts, source));
         }
     }
     risks
@@ -65,14 +67,14 @@ pub(super) fn risk(host: &Host, facts: &Facts, source: Source) -> Option<Risk> {
 
 /// Fails if a node's account cannot access its own files. No option overrides this, because the
 /// same account has to read those files or move them aside.
-pub(super) fn ensure_accessible(doing: &str, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_accessible(headline: &str, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     let mut errors = Vec::new();
     for host in hosts {
-        if let Some(found) = facts.get(&host.id)
-            && let Some(failure) = StartFailure::of(host, found)
+        if let Some(host_facts) = facts.get(&host.id)
+            && let Some(failure) = StartFailure::of(host, host_facts)
             && failure.is_access_denied()
         {
-            errors.push(failure.error(Kind::Guard, doing, host, found));
+            errors.push(failure.error(Kind::Guard, headline, host, host_facts));
         }
     }
     Error::merge(errors)
@@ -83,11 +85,12 @@ pub(super) fn ensure_accessible(doing: &str, hosts: &[&Host], facts: &AllFacts) 
 pub(super) fn repairs(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut repairs = Vec::new();
     for host in inventory.voters() {
-        if let Some(found) = facts.get(&host.id).filter(|found| found.status.is_none())
-            && let Some(failure) = StartFailure::of(host, found)
+        if let Some(host_facts) =
+            facts.get(&host.id).filter(|host_facts| host_facts.status.is_none())
+            && let Some(failure) = StartFailure::of(host, host_facts)
             && failure.data() == DataState::MayBeIntact
         {
-            repairs.push(message!(failure.headline(host), ": ", failure.repair(host, found)));
+            repairs.push(message!(failure.headline(host), ": ", failure.repair(host, host_facts)));
         }
     }
     repairs

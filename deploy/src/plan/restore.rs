@@ -8,7 +8,7 @@ use api::start_error::Reason;
 use hosts::{Host, Inventory};
 
 use super::installed::check_installed;
-use super::preconditions::{is_prepared, move_data_away_hint, unknown_files};
+use super::preconditions::{describe_unknown_files, is_prepared, move_data_away_hint};
 use super::replaced_data::{self, Source};
 use super::up::{Cluster, host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
@@ -182,21 +182,21 @@ pub fn interrupted_restore(facts: &AllFacts) -> Option<&str> {
 
 /// Returns the hosts whose disks `recover` reads. Fails if recovery is unnecessary or unsafe.
 fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'a Host>> {
-    const DOING: &str = "cannot recover the cluster";
+    const HEADLINE: &str = "cannot recover the cluster";
     let mut statuses = facts::statuses(facts);
     if let Some(status) = statuses.find(|status| status.leader.is_some()) {
-        return Err(Error::new(Kind::Guard, DOING)
+        return Err(Error::new(Kind::Guard, HEADLINE)
             .on(&*status.name)
             .because("the cluster has a leader, so a majority of the voters still has its data")
             .hint("`paxosctl member replace` replaces a node that has lost its disk"));
     }
-    replaced_data::ensure_accessible(DOING, &Vec::from_iter(&inventory.hosts), facts)?;
+    replaced_data::ensure_accessible(HEADLINE, &Vec::from_iter(&inventory.hosts), facts)?;
     let mut holders = Vec::new();
     let mut uuid: Option<&str> = None;
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id).filter(|found| !found.is_removed) else { continue };
         let cannot_recover =
-            |cause: &str| Error::new(Kind::Guard, DOING).on(&*host.name).because(cause);
+            |cause: &str| Error::new(Kind::Guard, HEADLINE).on(&*host.name).because(cause);
         if found.process.is_some() && (is_prepared(found) || found.data == Data::Blank) {
             let cause = "a node is running on this host, but its data directory holds no data from the \
                  cluster";
@@ -228,7 +228,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             ));
         }
         if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
-            return Err(failure.error(Kind::Guard, DOING, host, found));
+            return Err(failure.error(Kind::Guard, HEADLINE, host, found));
         }
         let (unreadable, remedy) = match &found.data {
             Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
@@ -250,20 +250,21 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                     ));
                 }
                 if identity.id != host.id {
-                    let (held, stated) = (identity.id, host.id);
+                    let (id_on_disk, id_in_inventory) = (identity.id, host.id);
                     let cause = format!(
-                        "the data belongs to node id {held}, but the inventory says id {stated}"
+                        "the data belongs to node id {id_on_disk}, but the inventory says id \
+                         {id_in_inventory}"
                     );
                     return Err(cannot_recover(&cause).hint(format!(
-                        "nothing was changed. Set `id = {held}` for this host in the inventory, \
-                         then run `paxosctl recover` again"
+                        "nothing was changed. Set `id = {id_on_disk}` for this host in the \
+                         inventory, then run `paxosctl recover` again"
                     )));
                 }
                 holders.push(host);
                 continue;
             }
             Data::Unidentified { files } => {
-                (unknown_files(*files, host), move_data_away_hint(host))
+                (describe_unknown_files(*files, host), move_data_away_hint(host))
             }
             Data::Unavailable { why } => (why.clone(), IF_LOST_HINT.to_owned()),
             Data::Broken { output } => (output.clone(), IF_LOST_HINT.to_owned()),
@@ -280,7 +281,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         )));
     }
     if holders.is_empty() {
-        let error = Error::new(Kind::Guard, DOING)
+        let error = Error::new(Kind::Guard, HEADLINE)
             .because("no host in the inventory holds data from the cluster");
         let repairs = replaced_data::repairs(inventory, facts);
         if repairs.is_empty() {
@@ -317,7 +318,7 @@ fn without_data(found: &Facts) -> Facts {
 fn existing_data_error(host: &Host, found: &Facts) -> Error {
     let data_dir = host.data_dir.display();
     let what = match &found.data {
-        Data::Unidentified { files } => unknown_files(*files, host),
+        Data::Unidentified { files } => describe_unknown_files(*files, host),
         Data::Unavailable { why } => why.clone(),
         Data::Broken { output } => format!("{data_dir} holds data: {output}"),
         Data::Blank => "this host already belongs to a cluster".to_owned(),

@@ -11,7 +11,7 @@ use hosts::Inventory;
 use paxos_host::protocol::Volume;
 use serde::Serialize;
 
-use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of};
+use super::{Goal, HostPlan, Membership, Plan, Step, UndoneChange, membership_of};
 use crate::artifacts::certificates;
 use crate::discovery::differences::{Difference, Key, Values};
 use crate::discovery::facts::{AllFacts, Facts};
@@ -104,37 +104,39 @@ impl Plan {
         // Starting a deliberately stopped node is not a risk for `start`, which exists to do that,
         // or for a `member` command, which names its node explicitly.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
-            risks.extend(self.held_nodes_risk(facts, named));
+            risks.extend(self.stopped_nodes_risk(facts, named));
         }
         self.risks = risks.into_iter().collect();
     }
 
     /// Returns a risk if the plan starts nodes that an operator stopped, unless they are `named`
     /// with `-n`.
-    fn held_nodes_risk(&self, facts: &AllFacts, named: &[String]) -> Option<Risk> {
-        let (mut held, mut others) = (Vec::new(), Vec::new());
+    fn stopped_nodes_risk(&self, facts: &AllFacts, named: &[String]) -> Option<Risk> {
+        let (mut stopped, mut others) = (Vec::new(), Vec::new());
         for host in &self.hosts {
             let starts = host.steps.contains(&Step::Start) && !host.steps.contains(&Step::Format);
-            if starts && facts[&host.id].supervisor.is_held && !named.contains(&host.name) {
-                held.push(host.name.as_str());
+            if starts && facts[&host.id].supervisor.is_held_stopped && !named.contains(&host.name) {
+                stopped.push(host.name.as_str());
             } else if !host.steps.is_empty() {
                 others.push(host.name.as_str());
             }
         }
-        if held.is_empty() {
+        if stopped.is_empty() {
             return None;
         }
-        let (held, others) = (held.join(","), others.join(","));
+        let (stopped, others) = (stopped.join(","), others.join(","));
         let remedy = match others.is_empty() {
-            true => format!("`paxosctl debug audit` shows who stopped {held}"),
-            false => format!("to leave {held} stopped, select the other nodes with `-n {others}`"),
+            true => format!("`paxosctl debug audit` shows who stopped {stopped}"),
+            false => {
+                format!("to leave {stopped} stopped, select the other nodes with `-n {others}`")
+            }
         };
-        let effect = format!("starts {held}, which an operator stopped");
+        let effect = format!("starts {stopped}, which an operator stopped");
         Some(RiskKind::UndoStop.risk(effect, remedy))
     }
 }
 
-fn undone_change_risk(Undone { author, changes }: &Undone) -> Risk {
+fn undone_change_risk(UndoneChange { author, changes }: &UndoneChange) -> Risk {
     let Author { who, when } = author;
     RiskKind::UndoOthers.risk(
         format!("undoes what {who} changed at {when}: {}", changes.join(", ")),
@@ -148,15 +150,16 @@ fn undone_change_risk(Undone { author, changes }: &Undone) -> Risk {
 /// the inventory was copied from another cluster and still lists one of its hosts. It is a risk
 /// rather than an error, because a malicious host must not be able to prevent a `stop`.
 fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Option<Risk> {
-    let own = facts.get(&host.id).filter(|own| own.process.is_some())?;
+    let host_facts = facts.get(&host.id).filter(|host_facts| host_facts.process.is_some())?;
     let running = facts.values().filter(|found| found.process.is_some());
     let running_uuids =
         Vec::from_iter(running.filter_map(|found| Some(&found.identity()?.cluster_uuid)));
     let has_no_majority = |uuid: &&String| {
         2 * running_uuids.iter().filter(|it| *it == uuid).count() <= running_uuids.len()
     };
-    let other_uuid = own.identity().map(|it| &it.cluster_uuid).filter(has_no_majority);
-    let other_name = own.values.setting("cluster").filter(|name| *name != inventory.cluster.name);
+    let other_uuid = host_facts.identity().map(|it| &it.cluster_uuid).filter(has_no_majority);
+    let other_name =
+        host_facts.values.setting("cluster").filter(|name| *name != inventory.cluster.name);
     let other_cluster = other_name.or(other_uuid.map(String::as_str))?;
     Some(RiskKind::OtherCluster.risk(
         format!("acts on {}, whose node belongs to cluster {other_cluster}", host.name),
@@ -218,8 +221,8 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
     let wanted = Values::parse(&host.node_toml)
         .with_release(release)
         .with_agent_of(host.deployment.as_ref());
-    let own = &facts[&host.id];
-    let mut risks = rolled_back_risks(own, &wanted, facts);
+    let host_facts = &facts[&host.id];
+    let mut risks = rolled_back_risks(host_facts, &wanted, facts);
     // Clients expect a new node to behave like the existing members, so compare its settings with
     // those of every member. An existing member is compared only with its own current settings.
     let mut ids_to_compare = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
@@ -227,8 +230,8 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
         ids_to_compare = vec![&host.id];
     }
     if has_served(host.id, facts) || host.host(inventory).is_some_and(|it| !it.is_node()) {
-        risks.extend(client_port_risks(&own.values, &wanted));
-        risks.extend(opened_ports_risk(&own.values, &wanted));
+        risks.extend(client_port_risks(&host_facts.values, &wanted));
+        risks.extend(opened_ports_risk(&host_facts.values, &wanted));
     }
     for id in ids_to_compare {
         risks.extend(tls_risks(inventory, &facts[id], host));
@@ -246,9 +249,9 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
 }
 
 /// Returns a risk for each `wanted` setting, release or agent that an operator previously rolled
-/// back and that this host (`own`) does not have yet. A rollback on any host counts, because a
-/// change is often tested on a single node.
-fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
+/// back and that this host (`host_facts`) does not have yet. A rollback on any host counts, because
+/// a change is often tested on a single node.
+fn rolled_back_risks(host_facts: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
         found
             .values
@@ -256,14 +259,14 @@ fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk
             .with_release(found.active_release())
             .with_agent_of(found.current.as_ref())
     };
-    let changes = values_of(own).diff(wanted);
+    let changes = values_of(host_facts).diff(wanted);
     let mut rolled_back_by = BTreeMap::new();
     for found in facts.values() {
-        let present = values_of(found);
+        let current = values_of(found);
         for (author, Difference { key, old, .. }) in found.history.rolled_back() {
             // Ignore the rollback if the host still has the old value, because that means the
             // rollback did not complete.
-            if present.get(key) != old.as_ref() {
+            if current.get(key) != old.as_ref() {
                 rolled_back_by.insert((key, old), author);
             }
         }
@@ -297,12 +300,12 @@ fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk
 const FIX_SETTINGS_HINT: &str = "first restore the previous settings in your files";
 
 /// Returns the risks of applying the inventory's TLS settings to `host`, assuming that clients
-/// expect the `model` host's current TLS settings.
-fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
+/// expect the `reference` host's current TLS settings.
+fn tls_risks(inventory: &Inventory, reference: &Facts, host: &HostPlan) -> Vec<Risk> {
     let mut risks = Vec::new();
-    let served_plain = model.tls.as_ref().is_none_or(|tls| tls.allow_plain);
+    let served_plain = reference.tls.as_ref().is_none_or(|tls| tls.allow_plain);
     let Some(wanted) = &inventory.tls else {
-        if model.tls.is_some() {
+        if reference.tls.is_some() {
             let remedy = "to keep TLS, add a `tls` line under [security] in the inventory";
             risks.push(RiskKind::Lockout.risk("locks out all clients that use TLS", remedy));
             risks.push(RiskKind::LessSecurity.risk("disables TLS for clients", remedy));
@@ -321,7 +324,7 @@ fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk>
         )),
         _ => {}
     }
-    let (Some(old), Some(new)) = (&model.tls, certificates::installed(&host.node_toml)) else {
+    let (Some(old), Some(new)) = (&reference.tls, certificates::installed(&host.node_toml)) else {
         return risks;
     };
     let lost = inventory.host_by_id(host.id).map(|host| certificates::lost_names(host, old, &new));
@@ -341,8 +344,8 @@ fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk>
     risks
 }
 
-fn rename_risk(present: &Values, new: &str) -> Option<Risk> {
-    let old = present.setting("cluster").filter(|old| *old != new)?;
+fn rename_risk(current: &Values, new: &str) -> Option<Risk> {
+    let old = current.setting("cluster").filter(|old| *old != new)?;
     Some(RiskKind::Lockout.risk(
         format!(
             "renames cluster {old} to {new} and locks out Sentinel clients that use the old name"
@@ -353,7 +356,7 @@ fn rename_risk(present: &Values, new: &str) -> Option<Risk> {
 }
 
 /// Returns a risk for each change under `[security]` that weakens security or locks out clients.
-fn security_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
+fn security_risks(current: &Values, wanted: &Values) -> Vec<Risk> {
     let mut risks = Vec::new();
     let risky_to_leave = [
         ("clients", "auth", RiskKind::LessSecurity, "lets clients connect without a password"),
@@ -362,7 +365,7 @@ fn security_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
     ];
     for (key, old, kind, effect) in risky_to_leave {
         let name = format!("security.{key}");
-        if present.setting(&name) == Some(old) && wanted.setting(&name) != Some(old) {
+        if current.setting(&name) == Some(old) && wanted.setting(&name) != Some(old) {
             let remedy = format!("to keep this setting, set {key} = \"{old}\" under [security]");
             risks.push(kind.risk(effect, remedy));
         }
@@ -370,9 +373,9 @@ fn security_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
     risks
 }
 
-fn client_port_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
+fn client_port_risks(current: &Values, wanted: &Values) -> Vec<Risk> {
     let address = |values: &Values| values.setting("listen.client")?.parse::<SocketAddr>().ok();
-    let (Some(old), Some(new)) = (address(present), address(wanted)) else { return Vec::new() };
+    let (Some(old), Some(new)) = (address(current), address(wanted)) else { return Vec::new() };
     let mut risks = Vec::new();
     if old.port() != new.port() {
         risks.push(RiskKind::Lockout.risk(
@@ -390,12 +393,12 @@ fn client_port_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
 const FIX_LISTEN_HINT: &str = "to keep the address, correct `listen` in the inventory";
 
 /// Returns a risk if a process that listens on one IP address would listen on all of them.
-fn opened_ports_risk(present: &Values, wanted: &Values) -> Option<Risk> {
+fn opened_ports_risk(current: &Values, wanted: &Values) -> Option<Risk> {
     let ip = |values: &Values| {
         let listen = values.setting("listen.client").or(values.setting("listen.prometheus"))?;
         Some(listen.parse::<SocketAddr>().ok()?.ip())
     };
-    let (old, new) = (ip(present)?, ip(wanted)?);
+    let (old, new) = (ip(current)?, ip(wanted)?);
     let effect = format!("opens the ports on all addresses instead of only {old}");
     (!old.is_unspecified() && new.is_unspecified())
         .then(|| RiskKind::LessSecurity.risk(effect, FIX_LISTEN_HINT))

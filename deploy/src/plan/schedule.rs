@@ -13,22 +13,25 @@ use crate::plan::guard;
 
 /// A step, and the hosts that run it concurrently.
 #[derive(Clone, Debug, Serialize)]
-pub struct Scheduled<'a> {
+pub struct ScheduledStep<'a> {
     #[serde(flatten)]
     pub step: &'a Step,
     /// Empty for a cluster-wide step.
-    #[serde(serialize_with = "names")]
+    #[serde(serialize_with = "serialize_host_names")]
     pub hosts: Vec<&'a HostPlan>,
 }
 
-fn names<S: Serializer>(hosts: &[&HostPlan], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_seq(hosts.iter().map(|host| &host.name))
+fn serialize_host_names<S: Serializer>(
+    hosts: &[&HostPlan],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(hosts.iter().map(|host| &host.name))
 }
 
 impl Plan {
     /// Returns all steps in execution order.
     /// Hosts run identical steps together, but restart one at a time.
-    pub fn schedule(&self) -> Vec<Scheduled<'_>> {
+    pub fn schedule(&self) -> Vec<ScheduledStep<'_>> {
         let mut hosts_by_step: Vec<(&Step, Vec<&HostPlan>)> = Vec::new();
         for host in &self.hosts {
             for step in &host.steps {
@@ -48,13 +51,14 @@ impl Plan {
         for (step, hosts) in hosts_by_step {
             if let Step::Restart { .. } = step {
                 restarts_index = schedule.len();
-                restarts
-                    .extend(hosts.into_iter().map(|host| Scheduled { step, hosts: vec![host] }));
+                restarts.extend(
+                    hosts.into_iter().map(|host| ScheduledStep { step, hosts: vec![host] }),
+                );
             } else if let Step::Reboot { .. } = step {
                 restarts_index = schedule.len();
-                restarts.push(Scheduled { step, hosts });
+                restarts.push(ScheduledStep { step, hosts });
             } else {
-                schedule.push(Scheduled { step, hosts });
+                schedule.push(ScheduledStep { step, hosts });
             }
         }
         // Nodes with an unconfirmed deployment go first, so that they cannot roll back while
@@ -91,7 +95,7 @@ impl Plan {
     pub fn predict_quorum_risk(&mut self, inventory: &Inventory, facts: &AllFacts) {
         let mut voters = guard::voters_in_facts(inventory, facts);
         let mut first_rejection = None;
-        for Scheduled { step, hosts } in self.schedule() {
+        for ScheduledStep { step, hosts } in self.schedule() {
             let ids: BTreeSet<u32> =
                 hosts.iter().filter(|host| !host.is_excluded).map(|host| host.id).collect();
             match step {

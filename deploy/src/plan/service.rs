@@ -17,9 +17,9 @@ use crate::remote::diagnosis;
 use crate::{digest, layout, role};
 
 /// Returns the plan for one gateway or monitor. | The request's inventory must list only cluster
-/// members in `hosts`. `all` must include `host`'s current state.
-pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result<Plan> {
-    let (inventory, facts) = (request.desired.inventory, &all[&host.id]);
+/// members in `hosts`. `all_facts` must include `host`'s current state.
+pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> Result<Plan> {
+    let (inventory, facts) = (request.desired.inventory, &all_facts[&host.id]);
     let is_claimed = check_deploy_dir(inventory, host, facts)?;
     let mut host_plan = HostPlan::untouched(host, facts);
     let goal = match request.operation {
@@ -31,17 +31,17 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
             host_plan = draining::plan_up(&request.desired, host, facts)?;
             host_plan.steps.extend((!is_claimed).then_some(Step::Claim));
             host_plan.steps.extend(secrets_step(inventory, host, facts)?);
-            operators::record_change(&mut host_plan, all);
+            operators::record_change(&mut host_plan, all_facts);
             Goal::Inventory
         }
         Operation::Reload | Operation::Member(_) => {
-            send_access(&mut host_plan, inventory, host, all)?;
+            send_access(&mut host_plan, inventory, host, all_facts)?;
             Goal::Reloaded
         }
         Operation::Restore { .. } => {
-            send_access(&mut host_plan, inventory, host, all)?;
+            send_access(&mut host_plan, inventory, host, all_facts)?;
             // A restore also restarts the services stopped by the preceding `stop --all`.
-            if facts.has_settings() && !facts.supervisor.is_held {
+            if facts.has_settings() && !facts.supervisor.is_held_stopped {
                 host_plan.steps.extend(start_step(host, facts)?);
             }
             Goal::Reloaded
@@ -55,12 +55,12 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
             Goal::Restarted
         }
         Operation::RollBack => {
-            roll_back(&mut host_plan, all)?;
+            roll_back(&mut host_plan, all_facts)?;
             Goal::Restarted
         }
         Operation::Stop { .. } => {
             host_plan.steps.extend(needs_stop(facts).then_some(Step::Stop));
-            request.goal_of_stop()
+            request.stop_goal()
         }
         Operation::Destroy => {
             if is_claimed {
@@ -99,23 +99,23 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
 /// Adds the steps that send the reloadable settings to an installed gateway or monitor: the member
 /// addresses, their CA, and the alert receivers.
 fn send_access(
-    own: &mut HostPlan,
+    host_plan: &mut HostPlan,
     inventory: &Inventory,
     host: &Host,
-    all: &AllFacts,
+    all_facts: &AllFacts,
 ) -> Result<()> {
-    let facts = &all[&host.id];
+    let facts = &all_facts[&host.id];
     if !facts.has_settings() {
         return Ok(());
     }
     let wanted = role::settings::settings_toml(inventory, host)?;
     let (_, access) = config::split_node_toml(&wanted);
-    own.steps.extend(secrets_step(inventory, host, facts)?);
+    host_plan.steps.extend(secrets_step(inventory, host, facts)?);
     if facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes())) {
-        own.steps.push(Step::WriteAccess { reloads: facts.service_status.is_some() });
+        host_plan.steps.push(Step::WriteAccess { reloads: facts.service_status.is_some() });
     }
-    own.node_toml = facts.settings.clone() + access;
-    operators::record_change(own, all);
+    host_plan.node_toml = facts.settings.clone() + access;
+    operators::record_change(host_plan, all_facts);
     Ok(())
 }
 
@@ -129,19 +129,19 @@ fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {
 
 /// Adds the steps that roll a service back to its previous release, or finish an interrupted
 /// rollback.
-fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
-    let facts = &all[&own.id];
+fn roll_back(host_plan: &mut HostPlan, all_facts: &AllFacts) -> Result<()> {
+    let facts = &all_facts[&host_plan.id];
     if has_unconfirmed_rollback(facts) {
-        own.steps.push(Step::Confirm);
+        host_plan.steps.push(Step::Confirm);
         return Ok(());
     }
     let previous = rollback_target(facts).ok_or_else(|| {
         Error::new(Kind::Guard, "cannot roll back to the previous release")
             .because("this host has no previous release or settings to roll back to")
     })?;
-    own.deployment = Some(previous.deployment.clone());
-    own.steps = rollback_steps(facts, previous);
-    operators::record_rollback(own, all);
+    host_plan.deployment = Some(previous.deployment.clone());
+    host_plan.steps = rollback_steps(facts, previous);
+    operators::record_rollback(host_plan, all_facts);
     Ok(())
 }
 
@@ -154,7 +154,7 @@ fn secrets_step(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<Opt
 /// Returns true if the deploy directory belongs to this gateway or monitor, and false if it is
 /// unused. Fails if it belongs to something else.
 fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
-    let own_mark = digest::of_bytes(role::settings::mark(inventory, host).as_bytes());
+    let own_mark = digest::of_bytes(role::settings::owner_marker(inventory, host).as_bytes());
     match facts.files.get(layout::COMPANION) {
         Some(mark) if *mark == own_mark => Ok(true),
         None if facts.files.is_empty() && facts.process.is_none() => Ok(false),
@@ -185,7 +185,7 @@ pub(super) fn risks(
     request: &Request<'_>,
     host: &Host,
     facts: &Facts,
-    own: &HostPlan,
+    host_plan: &HostPlan,
 ) -> Vec<Risk> {
     let mut risks = Vec::new();
     // Closing connections is a risk only if it is a side effect. In all other operations, the
@@ -195,7 +195,8 @@ pub(super) fn risks(
         Operation::Restart => !request.has_selection,
         _ => false,
     };
-    let stops = (own.restarts() && !own.keeps_clients()) || own.steps.contains(&Step::Stop);
+    let stops = (host_plan.restarts() && !host_plan.keeps_clients())
+        || host_plan.steps.contains(&Step::Stop);
     if stop_is_side_effect
         && stops
         && role::restart_disconnects(host.role(), facts.service_status.as_ref())
@@ -207,14 +208,16 @@ pub(super) fn risks(
     }
     // Check the receivers directly instead of relying on the history, which has no entry for a
     // receiver set by the first `up` or by release 0.2.
-    if !matches!(request.operation, Operation::RollBack) && own.transition.removes_last_receiver() {
+    if !matches!(request.operation, Operation::RollBack)
+        && host_plan.transition.removes_last_receiver()
+    {
         risks.push(RiskKind::UndoOthers.risk(
             "removes the last alert receiver, so no one will be notified of alerts",
             "your inventory is probably outdated: get the latest version, for example with \
              `git pull`",
         ));
     }
-    if !own.steps.is_empty() && serves_other_nodes(request, facts) {
+    if !host_plan.steps.is_empty() && serves_other_nodes(request, facts) {
         risks.push(RiskKind::OtherCluster.risk(
             "acts on gateways or a monitor that serve nodes other than those in the inventory",
             "a second cluster on the same machines needs its own name and its own ports",
@@ -256,7 +259,7 @@ impl Plan {
 
     /// Removes a gateway's or monitor's start or restart from the plan. The service still receives
     /// the release binary and the member list.
-    pub fn postpone_start(&mut self, all: &AllFacts) {
+    pub fn postpone_start(&mut self, all_facts: &AllFacts) {
         self.risks.retain(|risk| risk.kind.postponement_reason().is_none());
         for host in &mut self.hosts {
             host.steps.retain(|step| {
@@ -270,9 +273,9 @@ impl Plan {
             if host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. })) {
                 // The release is uploaded but not activated, so it must not appear in the history.
                 let release = host.release.take();
-                host.node_toml =
-                    all[&host.id].settings.clone() + config::split_node_toml(&host.node_toml).1;
-                operators::record_change(host, all);
+                host.node_toml = all_facts[&host.id].settings.clone()
+                    + config::split_node_toml(&host.node_toml).1;
+                operators::record_change(host, all_facts);
                 host.release = release;
             }
         }

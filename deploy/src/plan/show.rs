@@ -3,7 +3,7 @@
 use hosts::Role;
 
 use super::member::Change;
-use super::{Goal, HostPlan, Plan, Risk, Scheduled, Sign, Step};
+use super::{Goal, HostPlan, Plan, Risk, ScheduledStep, Sign, Step};
 
 /// One line of a printed plan. `text` already includes the symbol for `sign`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,12 +43,17 @@ impl Plan {
             lines.push(Sign::Add.line(&format!("{}  ({role}, id {})", host.name, host.id)));
         }
         let schedule = self.schedule();
-        let names =
-            |it: &Scheduled<'_>| Vec::from_iter(it.hosts.iter().map(|host| &*host.name)).join(",");
+        let names = |it: &ScheduledStep<'_>| {
+            Vec::from_iter(it.hosts.iter().map(|host| &*host.name)).join(",")
+        };
         let width = schedule.iter().map(|it| names(it).len()).max().unwrap_or(0);
         for scheduled in &schedule {
-            let words = scheduled.step.describe(self.role);
-            lines.push(words.sign.line(&format!("{:width$}  {}", names(scheduled), words.text)));
+            let description = scheduled.step.describe(self.role);
+            lines.push(description.sign.line(&format!(
+                "{:width$}  {}",
+                names(scheduled),
+                description.text
+            )));
         }
         for note in &self.notes {
             lines.push(Sign::Warning.line(&note.to_string()));
@@ -69,8 +74,8 @@ impl Plan {
         let changes = self.named_changes().into_iter().flat_map(|it| it.changes);
         let mut lines = Vec::from_iter(changes.map(|text| Line { sign: Sign::Update, text }));
         for scheduled in self.schedule() {
-            let words = scheduled.step.describe(self.role);
-            lines.push(words.sign.line(&words.text));
+            let description = scheduled.step.describe(self.role);
+            lines.push(description.sign.line(&description.text));
         }
         lines.extend(self.risks.iter().map(Risk::line));
         lines
@@ -100,9 +105,9 @@ impl Plan {
             };
             return format!("No changes. {why}.");
         }
-        // Counts the hosts for which `which` is true. Returns a string such as "2 nodes".
-        let count = |noun: &str, which: &dyn Fn(&HostPlan) -> bool| {
-            let count = self.hosts.iter().filter(|host| which(host)).count();
+        // Counts the hosts for which `predicate` is true. Returns a string such as "2 nodes".
+        let count = |noun: &str, predicate: &dyn Fn(&HostPlan) -> bool| {
+            let count = self.hosts.iter().filter(|host| predicate(host)).count();
             format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
         };
         let skips =

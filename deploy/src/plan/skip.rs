@@ -23,25 +23,25 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     let unreadable =
         members.extract_if(.., |host| facts.get(&host.id).is_none_or(|it| it.crashes.is_none()));
     let unreadable: Vec<&Host> = unreadable.collect();
-    let mut plan = installed::plan(inventory, &members, facts, Goal::Started, |host, found| {
-        installed::check_installed(host, found)?;
-        Ok(match crashes::stage(host.id, position, facts) {
-            Stage::Skipped if found.process.is_some() => Vec::new(),
-            Stage::Skipped => vec![Step::Start],
-            _ => {
-                let check = Step::CheckNotApplied { position, unchecked: unchecked.to_vec() };
-                vec![Step::Stop, check, Step::SkipRequest { position }, Step::Start]
-            }
-        })
-    })?;
+    let mut plan =
+        installed::plan(inventory, &members, facts, Goal::Started, |host, host_facts| {
+            installed::check_installed(host, host_facts)?;
+            Ok(match crashes::stage(host.id, position, facts) {
+                Stage::Skipped if host_facts.process.is_some() => Vec::new(),
+                Stage::Skipped => vec![Step::Start],
+                _ => {
+                    let check = Step::CheckNotApplied { position, unchecked: unchecked.to_vec() };
+                    vec![Step::Stop, check, Step::SkipRequest { position }, Step::Start]
+                }
+            })
+        })?;
     plan.quorum = Quorum::MayBeLost;
-    let crash = crashes::latest(facts).filter(|crash| crash.position == position);
+    let crash = crashes::latest_crash(facts).filter(|crash| crash.position == position);
     plan.notes.extend(crash.map(|crash| message!("nodes are {crash}")));
     for Host { id, name, .. } in unreadable {
-        if facts
-            .get(id)
-            .is_some_and(|found| found.process.is_some() || found.supervisor.is_agent_running)
-        {
+        if facts.get(id).is_some_and(|host_facts| {
+            host_facts.process.is_some() || host_facts.supervisor.is_agent_running
+        }) {
             return Err(Error::new(Kind::Guard, CANNOT_SKIP)
                 .because(format!("the data of {name} cannot be read, but its node may be running"))
                 .hint("run `paxosctl stop --all` first"));
@@ -75,7 +75,7 @@ impl Plan {
             steps().any(|it| matches!(it, Step::SkipRequest { .. } | Step::SetAside));
         // Block starts only if all nodes are stopped, as they are during `skip`. Otherwise a single
         // malicious host could block starts in a running cluster by reporting a partial skip.
-        let all_are_stopped = facts.values().all(|found| found.process.is_none());
+        let all_are_stopped = facts.values().all(|host_facts| host_facts.process.is_none());
         let starts = steps().any(|step| *step == Step::Start);
         if starts
             && all_are_stopped

@@ -203,7 +203,7 @@ impl Step {
                 describe(
                     sign,
                     "select releases and settings",
-                    &deployment(from.as_deref(), to, *activation),
+                    &describe_deployment(from.as_deref(), to, *activation),
                 )
             }
             Step::WriteAlertSecrets => {
@@ -362,7 +362,7 @@ impl Step {
 }
 
 /// Returns the plan line that describes switching from release `from` to release `to`.
-fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
+fn describe_deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
     let suffix =
         if activation == Activation::Unconfirmed { " (rolls back if unhealthy)" } else { "" };
     match (from, activation) {

@@ -41,7 +41,7 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         let host = desired.inventory.host_by_id(member.id).expect("only hosts have facts");
         plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, &facts[&host.id]) });
     }
-    if let Some(offered) = offered(desired).filter(|offered| *offered > to) {
+    if let Some(offered) = offered_store_version(desired).filter(|offered| *offered > to) {
         plan.notes.push(message!(
             "the nodes are not yet running your release with store version {offered}: \
              `paxosctl up` installs it"
@@ -70,15 +70,16 @@ fn cannot_finish(member: &Member, cause: &str) -> Error {
 }
 
 /// Returns the newest store version supported by the release that `up` installs.
-fn offered(desired: &DesiredState<'_>) -> Option<u32> {
+fn offered_store_version(desired: &DesiredState<'_>) -> Option<u32> {
     desired.releases.values().filter_map(|release| Some(release.store_versions?.newest)).min()
 }
 
 /// Returns the store version that `up --finish` would enable after `up`, if any.
-pub(super) fn unfinished(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<u32> {
-    let of_stopped = || facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max();
-    let in_effect = newest_configuration(facts).map(|it| it.store_version).or_else(of_stopped)?;
-    offered(desired).filter(|offered| *offered > in_effect)
+pub(super) fn pending_store_version(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<u32> {
+    let newest_on_disk = || facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max();
+    let in_effect =
+        newest_configuration(facts).map(|it| it.store_version).or_else(newest_on_disk)?;
+    offered_store_version(desired).filter(|offered| *offered > in_effect)
 }
 
 impl Plan {

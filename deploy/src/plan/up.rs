@@ -25,37 +25,38 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let inventory = desired.inventory;
     let is_member = |host: &Host| membership_of(host.id, facts) == Membership::Member;
     let members: Vec<&Host> = inventory.hosts.iter().filter(|host| is_member(host)).collect();
-    preconditions::separate_machines(inventory, facts)?;
-    preconditions::usable_dirs(&members, facts)?;
-    preconditions::no_unfinished_wipe(inventory, facts)?;
-    preconditions::no_unfinished_restore(inventory, facts)?;
-    preconditions::all_hosts_for_new_cluster(inventory, facts)?;
-    preconditions::readable_data(&members, facts)?;
-    preconditions::data_matches_ids(&members, facts)?;
-    let cluster_uuid = preconditions::one_cluster(&members, facts)?
+    preconditions::ensure_separate_machines(inventory, facts)?;
+    preconditions::ensure_usable_dirs(&members, facts)?;
+    preconditions::ensure_no_unfinished_wipe(inventory, facts)?;
+    preconditions::ensure_no_unfinished_restore(inventory, facts)?;
+    preconditions::ensure_all_hosts_for_new_cluster(inventory, facts)?;
+    preconditions::ensure_readable_data(&members, facts)?;
+    preconditions::ensure_data_matches_ids(&members, facts)?;
+    let cluster_uuid = preconditions::ensure_one_cluster(&members, facts)?
         .unwrap_or_else(|| desired.fresh_uuid.to_owned());
-    preconditions::data_is_not_elsewhere(&members, facts)?;
-    preconditions::no_lost_disk(inventory, &members, facts)?;
+    preconditions::ensure_data_is_not_elsewhere(&members, facts)?;
+    preconditions::ensure_no_lost_disk(inventory, &members, facts)?;
 
     let live = newest_configuration(facts);
-    let known_addresses = addresses::known(live, facts);
+    let known_addresses = addresses::known_addresses(live, facts);
     let mut plan = Plan {
         cluster_uuid,
         notes: [drift::notes(inventory, facts), certificate_findings::notes(inventory, facts)]
             .concat(),
-        unfinished_store_version: store_version::unfinished(desired, facts),
-        pins: pins(desired, facts),
+        unfinished_store_version: store_version::pending_store_version(desired, facts),
+        input_digests: input_digests(desired, facts),
         ..Plan::new(inventory, facts, Goal::Inventory)
     };
     for host in &inventory.hosts {
-        let Some(found) = facts.get(&host.id) else { continue };
+        let Some(host_facts) = facts.get(&host.id) else { continue };
         if !is_member(host) {
-            plan.hosts.push(HostPlan { is_excluded: true, ..HostPlan::untouched(host, found) });
+            plan.hosts
+                .push(HostPlan { is_excluded: true, ..HostPlan::untouched(host, host_facts) });
             continue;
         }
         let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some() };
-        let mut host_plan = host_plan(desired, host, found, Some(cluster))?;
-        if found.process.is_some() && !found.has_settings() {
+        let mut host_plan = host_plan(desired, host, host_facts, Some(cluster))?;
+        if host_facts.process.is_some() && !host_facts.has_settings() {
             let name = &host.name;
             let note = message!(
                 "{name} is missing files, so it cannot roll back automatically: repair it by \
@@ -69,13 +70,17 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         if restarts {
             preconditions::ensure_can_restart(host, facts)?;
         }
-        if let Some([from, now, to]) = addresses::change(host, &known_addresses, found, restarts) {
+        if let Some([from, now, to]) =
+            addresses::change(host, &known_addresses, host_facts, restarts)
+        {
             host_plan.steps.push(Step::ChangeAddresses { from, now, to });
         }
-        let settings_pin = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
-        plan.pins.insert(format!("node.toml of {}", host.name), settings_pin);
-        if let Some(step) = backups::step(inventory, found)? {
-            plan.pins.insert(format!("backups of {}", host.name), step.describe(plan.role).text);
+        let settings_digest =
+            certificates::digest_for_plan(inventory, &host_plan.node_toml, host_facts.tls.as_ref());
+        plan.input_digests.insert(format!("node.toml of {}", host.name), settings_digest);
+        if let Some(step) = backups::step(inventory, host_facts)? {
+            plan.input_digests
+                .insert(format!("backups of {}", host.name), step.describe(plan.role).text);
         }
         plan.hosts.push(host_plan);
     }
@@ -152,13 +157,13 @@ pub(super) fn host_plan(
 
 fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Result<&'a Release> {
     desired.releases.get(&facts.arch).ok_or_else(|| {
-        let have: Vec<&str> = desired.releases.keys().map(String::as_str).collect();
+        let architectures: Vec<&str> = desired.releases.keys().map(String::as_str).collect();
         Error::usage("there is no paxos-node binary for this host")
             .on(&*host.name)
             .because(format!(
                 "the host's architecture is {}, but the binary is built only for {}",
                 facts.arch,
-                have.join(", ")
+                architectures.join(", ")
             ))
             .hint(crate::artifacts::release::ARCH_MISMATCH_HINT)
     })
@@ -303,16 +308,17 @@ pub(super) fn needs_inventory_copy(inventory: &Inventory, facts: &Facts) -> Resu
 }
 
 /// Returns digests of a plan's inputs: the inventory, the node binaries and each host's state. See
-/// [`Plan::pins`].
-fn pins(desired: &DesiredState<'_>, facts: &AllFacts) -> BTreeMap<String, String> {
-    let mut pins = BTreeMap::new();
-    pins.insert("inventory".to_owned(), digest::of_bytes(desired.inventory.text.as_bytes()));
+/// [`Plan::input_digests`].
+fn input_digests(desired: &DesiredState<'_>, facts: &AllFacts) -> BTreeMap<String, String> {
+    let mut digests = BTreeMap::new();
+    digests.insert("inventory".to_owned(), digest::of_bytes(desired.inventory.text.as_bytes()));
     for (arch, release) in desired.releases {
-        pins.insert(format!("binary {arch}"), release.digest.clone());
+        digests.insert(format!("binary {arch}"), release.digest.clone());
     }
     for host in &desired.inventory.hosts {
-        let pin = facts.get(&host.id).map_or_else(|| "skipped".to_owned(), Facts::pin);
-        pins.insert(format!("host {}", host.name), pin);
+        let host_digest =
+            facts.get(&host.id).map_or_else(|| "skipped".to_owned(), Facts::digest_for_plan);
+        digests.insert(format!("host {}", host.name), host_digest);
     }
-    pins
+    digests
 }

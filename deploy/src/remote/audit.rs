@@ -52,8 +52,8 @@ impl Entry {
         self.result = match outcome {
             Ok(_) => OK.to_owned(),
             // Omit the error's causes, because they may contain secrets.
-            Err(Error { kind, host, doing, .. }) => {
-                format!("{kind:?} {}: {doing}", host.as_deref().unwrap_or("-"))
+            Err(Error { kind, host, headline, .. }) => {
+                format!("{kind:?} {}: {headline}", host.as_deref().unwrap_or("-"))
             }
         };
         self.duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -94,9 +94,9 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
 
 /// Returns `USER@MACHINE` for the user who is running this command.
 pub fn operator() -> String {
-    let named = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty());
-    let user = named("SUDO_USER")
-        .or_else(|| named("USER"))
+    let env_var = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty());
+    let user = env_var("SUDO_USER")
+        .or_else(|| env_var("USER"))
         .or_else(user_by_uid)
         .unwrap_or_else(|| "unknown".to_owned());
     let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

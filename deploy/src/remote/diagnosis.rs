@@ -28,23 +28,24 @@ pub fn of(host: &Host, problem: &DirectoryProblem) -> Diagnosis {
 /// Returns the cause of a directory problem and how to fix it. `name` is the host's name, and
 /// `path` is the directory as specified in the inventory.
 pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Diagnosis {
-    let (directory, place) =
+    let (directory, location) =
         (path.display().to_string(), sanitize_word(&format!("{:.200}", problem.location)));
     // A host must not be able to influence a command that root will run, so a suggested command
     // names only the configured directory or one of its ancestors.
     let mut above = path.ancestors().filter_map(Path::to_str);
-    let safe_path = above.find(|above| *above == place).unwrap_or("DIR");
+    let safe_path = above.find(|above| *above == location).unwrap_or("DIR");
     let as_root = |command: String| message!("run `{command}` as root on the host");
     let or_relocate = ", or choose another directory in the inventory";
     let (cause, remedy) = match problem.cause {
         Cause::Unmounted => (
             format!(
-                "the disk for {directory} is not mounted at {place}, where /etc/fstab expects it"
+                "the disk for {directory} is not mounted at {location}, where /etc/fstab expects \
+                 it"
             ),
             as_root("mount -a".to_owned()),
         ),
         Cause::ReadOnly => (
-            format!("{directory} is read-only: {place} is mounted with the option `ro`"),
+            format!("{directory} is read-only: {location} is mounted with the option `ro`"),
             message!(
                 as_root(format!("mount -o remount,rw {safe_path}")),
                 ". If `dmesg` shows disk errors, the kernel remounted the disk read-only: replace \
@@ -53,7 +54,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
         ),
         Cause::NoExec => (
             format!(
-                "binaries in {directory} cannot be executed: {place} is mounted with the option \
+                "binaries in {directory} cannot be executed: {location} is mounted with the option \
                  `noexec`"
             ),
             as_root(format!("mount -o remount,exec {safe_path}"))
@@ -62,15 +63,15 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
         ),
         Cause::WritableByOthers => (
             format!(
-                "accounts other than root can write to {place}, so they could replace the files in \
-                 {directory}"
+                "accounts other than root can write to {location}, so they could replace the files \
+                 in {directory}"
             ),
             as_root(format!("chmod go-w {safe_path}")).and(or_relocate),
         ),
         Cause::ForeignOwner => (
             format!(
-                "{place} is owned by an account other than root, which could replace the files in \
-                 {directory}"
+                "{location} is owned by an account other than root, which could replace the files \
+                 in {directory}"
             ),
             message!(
                 "check its files, then ",
@@ -80,8 +81,8 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
         ),
         Cause::Inaccessible => (
             format!(
-                "the account {NODE_ACCOUNT} has no permission to enter {place}, so it cannot use \
-                 {directory}"
+                "the account {NODE_ACCOUNT} has no permission to enter {location}, so it cannot \
+                 use {directory}"
             ),
             as_root(format!("chmod o+x {safe_path}")).and(or_relocate),
         ),
@@ -101,22 +102,23 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
             ),
         ),
         Cause::Unwritable => (
-            format!("the account that runs {name} has no permission to write to {place}"),
+            format!("the account that runs {name} has no permission to write to {location}"),
             message!("fix its permissions, or prepare the host with ", Verb::Bootstrap.on(name)),
         ),
-        Cause::NotADirectory => {
-            (format!("{place} is a file or a broken symlink"), message!("remove it{or_relocate}"))
-        }
+        Cause::NotADirectory => (
+            format!("{location} is a file or a broken symlink"),
+            message!("remove it{or_relocate}"),
+        ),
         Cause::NoSpace => (
-            format!("cannot write to {place} (No space left on device)"),
+            format!("cannot write to {location} (No space left on device)"),
             "delete files on that disk".into(),
         ),
         Cause::Quota => (
-            format!("cannot write to {place} (Disk quota exceeded)"),
+            format!("cannot write to {location} (Disk quota exceeded)"),
             message!("raise the disk quota of the account that runs {name}, or delete files"),
         ),
         Cause::Immutable => (
-            format!("cannot write to {place} (Operation not permitted)"),
+            format!("cannot write to {location} (Operation not permitted)"),
             message!("run `lsattr -d {safe_path}` to see whether the directory is immutable"),
         ),
     };
@@ -169,10 +171,10 @@ mod tests {
 
     #[test]
     fn remedy_names_only_directories_from_the_inventory() {
-        let remedy = |place: &str| {
+        let remedy = |location: &str| {
             let problem = DirectoryProblem {
                 directory: Directory::Deploy,
-                location: place.to_owned(),
+                location: location.to_owned(),
                 cause: Cause::WritableByOthers,
             };
             explain("n1", Path::new("/opt/paxos"), &problem).remedy.to_string()

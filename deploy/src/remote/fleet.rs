@@ -21,25 +21,25 @@ pub struct Member {
 }
 
 impl Member {
-    /// Sends a request to the host. `doing` describes the action for error messages.
-    pub async fn call<R: Request>(&self, doing: &str, request: R) -> Result<R::Response> {
-        self.session.call(doing, request).await
+    /// Sends a request to the host. `action` describes the action for error messages.
+    pub async fn call<R: Request>(&self, action: &str, request: R) -> Result<R::Response> {
+        self.session.call(action, request).await
     }
 
     /// Runs the node binary with these arguments, and parses its JSON output.
     pub(crate) async fn run_node_command<T: DeserializeOwned>(
         &self,
-        doing: &str,
+        action: &str,
         arguments: Vec<String>,
         seconds: u64,
     ) -> Result<T> {
         let Output { status, stdout, stderr } =
-            self.call(doing, AskNode { arguments, seconds }).await?;
+            self.call(action, AskNode { arguments, seconds }).await?;
         if status != 0 {
-            let error = self.session.error(Kind::Remote, doing).because(excerpt(&stderr, 8));
+            let error = self.session.error(Kind::Remote, action).because(excerpt(&stderr, 8));
             return Err(error.because(format!("exit status {status}")));
         }
-        self.parse(doing, &stdout)
+        self.parse(action, &stdout)
     }
 
     /// Replaces a file in the deploy directory, or removes it if `text` is `None`.
@@ -47,11 +47,11 @@ impl Member {
         self.call(&format!("write {}", file.name()), WriteFile { file, text }).await
     }
 
-    pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, json: &str) -> Result<T> {
+    pub(crate) fn parse<T: DeserializeOwned>(&self, action: &str, json: &str) -> Result<T> {
         // Sanitize serde's error, because it quotes text from the host in backticks.
         let cause = |error: serde_json::Error| sanitize_text(&error.to_string());
         parse_sanitized(json)
-            .map_err(|it| self.session.error(Kind::Remote, doing).because(cause(it)))
+            .map_err(|it| self.session.error(Kind::Remote, action).because(cause(it)))
     }
 }
 
@@ -91,28 +91,28 @@ impl Fleet {
         self.members.iter().find(|member| member.host.id == id)
     }
 
-    /// Runs `work` in parallel on the hosts that match `which`. Returns the results in host order.
+    /// Runs `work` in parallel on the hosts that match `filter`. Returns the results in host order.
     pub async fn each<T>(
         &self,
-        which: impl Fn(&hosts::Host) -> bool,
+        filter: impl Fn(&hosts::Host) -> bool,
         work: impl AsyncFn(Member) -> Result<T>,
     ) -> Vec<(Member, Result<T>)> {
-        let chosen = self.members.iter().filter(|member| which(&member.host));
-        let chosen: Vec<Member> = chosen.cloned().collect();
-        let outcomes = in_parallel(chosen.clone(), self.parallel, work).await;
-        chosen.into_iter().zip(outcomes).collect()
+        let selected = self.members.iter().filter(|member| filter(&member.host));
+        let selected: Vec<Member> = selected.cloned().collect();
+        let outcomes = in_parallel(selected.clone(), self.parallel, work).await;
+        selected.into_iter().zip(outcomes).collect()
     }
 
     /// Like [`Fleet::each`], but returns an error if any host failed. Waits for all hosts to finish
     /// first.
     pub async fn all<T>(
         &self,
-        which: impl Fn(&hosts::Host) -> bool,
+        filter: impl Fn(&hosts::Host) -> bool,
         work: impl AsyncFn(Member) -> Result<T>,
     ) -> Result<Vec<(Member, T)>> {
-        let (done, errors) = self.gather_from(which, work).await;
+        let (results, errors) = self.gather_from(filter, work).await;
         Error::merge(errors)?;
-        Ok(done)
+        Ok(results)
     }
 
     /// Runs `work` in parallel on all hosts. Returns the successful hosts' results and the failed
@@ -126,23 +126,23 @@ impl Fleet {
 
     pub(crate) async fn gather_from<T>(
         &self,
-        which: impl Fn(&hosts::Host) -> bool,
+        filter: impl Fn(&hosts::Host) -> bool,
         work: impl AsyncFn(Member) -> Result<T>,
     ) -> (Vec<(Member, T)>, Vec<Error>) {
-        let outcomes = self.each(which, work).await.into_iter();
+        let outcomes = self.each(filter, work).await.into_iter();
         split_errors(outcomes.map(|(member, outcome)| Ok((member, outcome?))))
     }
 }
 
 fn split_errors<T>(outcomes: impl IntoIterator<Item = Result<T>>) -> (Vec<T>, Vec<Error>) {
-    let (mut done, mut errors) = (Vec::new(), Vec::new());
+    let (mut results, mut errors) = (Vec::new(), Vec::new());
     for outcome in outcomes {
         match outcome {
-            Ok(value) => done.push(value),
+            Ok(value) => results.push(value),
             Err(error) => errors.push(error),
         }
     }
-    (done, errors)
+    (results, errors)
 }
 
 /// Runs `work` on at most `parallel` inputs at a time. Returns the results in input order.

@@ -14,7 +14,7 @@ use api::format::sanitize_text;
 use paxos_host::protocol::{
     BreakLock, ReleaseLock, RenewLock, SILENCE_MAX, STOP_TIMEOUT, ShowLock, TakeLock, TestLock,
 };
-pub use paxos_host::protocol::{Held, Holder};
+pub use paxos_host::protocol::{Holder, LockStatus};
 use tokio::task::JoinSet;
 
 use crate::error::{Error, Kind, Result};
@@ -57,13 +57,13 @@ pub async fn take(
             return Err(error);
         }
     }
-    let may_lose = fleet.members.len() - needed;
-    Ok(spawn_renewals(fleet, may_lose, progress))
+    let tolerated_losses = fleet.members.len() - needed;
+    Ok(spawn_renewals(fleet, tolerated_losses, progress))
 }
 
 /// Spawns tasks that keep renewing the operator lock on each host. Stops the run if a host reports
-/// that the lock is lost, or if the renewal fails on more than `may_lose` hosts.
-fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSet<()> {
+/// that the lock is lost, or if the renewal fails on more than `tolerated_losses` hosts.
+fn spawn_renewals(fleet: &Fleet, tolerated_losses: usize, progress: &Progress) -> JoinSet<()> {
     let (loss_sender, mut losses) = tokio::sync::mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
     for member in fleet.members.clone() {
@@ -77,7 +77,7 @@ fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSe
             lost_count += 1;
             if error.kind == Kind::Lock {
                 progress.stop(format!("the operator lock was lost: {error}"));
-            } else if lost_count > may_lose {
+            } else if lost_count > tolerated_losses {
                 progress.stop(
                     "the operator lock could not be renewed in time on a majority of the hosts",
                 );
@@ -124,9 +124,9 @@ pub async fn skip_unwritable(fleet: &mut Fleet) -> Vec<Error> {
 
 /// Returns who holds the operator lock on this host, with all strings truncated and sanitized.
 /// Returns `None` if the lock is free.
-pub async fn inspect(member: &Member) -> Result<Option<Held>> {
+pub async fn inspect(member: &Member) -> Result<Option<LockStatus>> {
     let mut held = member.call("read the operator lock", ShowLock).await?;
-    if let Some(Held { holder: Holder { token, who, what, since }, .. }) = &mut held {
+    if let Some(LockStatus { holder: Holder { token, who, what, since }, .. }) = &mut held {
         for text in [token, who, what, since] {
             *text = sanitize_text(&format!("{text:.200}"));
         }

@@ -127,13 +127,13 @@ async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Optio
 /// Given each node's advertised and public address, keeps the pairs whose public address is the
 /// better choice.
 async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
-    let tried =
+    let attempts =
         join_all(pairs.iter().map(|(advertised, public)| try_both(advertised, public))).await;
     // A node that is down may come back, so assign it the kind of route (public or advertised) that
     // works best for the other nodes.
-    let best_kind = tried.iter().min().map_or(RouteKind::Public, |(_, kind)| *kind);
+    let best_kind = attempts.iter().min().map_or(RouteKind::Public, |(_, kind)| *kind);
     let mut kept = BTreeMap::new();
-    for ((advertised, public), (outcome, kind)) in pairs.into_iter().zip(tried) {
+    for ((advertised, public), (outcome, kind)) in pairs.into_iter().zip(attempts) {
         let kind = if outcome == ConnectOutcome::Accepted { kind } else { best_kind };
         if kind == RouteKind::Public {
             kept.insert(advertised, public);

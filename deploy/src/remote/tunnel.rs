@@ -11,7 +11,7 @@ use crate::remote::ssh::quote;
 /// Returns a shell command that forwards `local` to the address `remote` on the host until the
 /// command is stopped.
 pub fn command(host: &Host, local: SocketAddr, remote: SocketAddr) -> String {
-    let forward = format!("{local}:{}", monitoring::monitor::local(remote));
+    let forward = format!("{local}:{}", monitoring::monitor::local_address(remote));
     let Ssh { user, port, jump, .. } = &host.ssh;
     let target = SshAddress { user: user.as_deref(), address: &host.address, port: *port };
     format!("ssh -N -L {} {}", quote(&forward), arguments(&host.ssh, jump, target))
@@ -22,10 +22,10 @@ pub fn command(host: &Host, local: SocketAddr, remote: SocketAddr) -> String {
 fn arguments(settings: &Ssh, jump: &[String], target: SshAddress<'_>) -> String {
     let mut options = Vec::new();
     if let Some(file) = &settings.identity_file {
-        options.push(format!("IdentityFile={}", in_option(file)));
+        options.push(format!("IdentityFile={}", escape_for_option(file)));
         options.push("IdentitiesOnly=yes".to_owned());
     }
-    let known_hosts = in_option(&settings.known_hosts);
+    let known_hosts = escape_for_option(&settings.known_hosts);
     options.push(format!("UserKnownHostsFile={known_hosts} ~/.ssh/known_hosts"));
     if let Some((last, earlier)) = jump.split_last() {
         let last = SshAddress::parse(last).expect("the inventory has only valid jump hosts");
@@ -42,7 +42,7 @@ fn arguments(settings: &Ssh, jump: &[String], target: SshAddress<'_>) -> String 
 }
 
 /// Escapes a path for an ssh option, in which a space separates paths and `%` starts a token.
-fn in_option(path: &Path) -> String {
+fn escape_for_option(path: &Path) -> String {
     let path = path.display().to_string().replace('%', "%%");
     if path.contains([' ', '\'']) { format!("\"{path}\"") } else { path }
 }

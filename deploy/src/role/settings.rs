@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 
 /// Returns the contents of the marker file that records which role and cluster own the deploy
 /// directory.
-pub fn mark(inventory: &Inventory, host: &Host) -> String {
+pub fn owner_marker(inventory: &Inventory, host: &Host) -> String {
     format!("{} {}\n", host.role(), inventory.cluster.name)
 }
 
@@ -61,8 +61,8 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
 pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     let target = |host: &Host| scrape_target(host, host.http_endpoint());
     let parse_url = |url: &String| {
-        let doing = format!("cannot use {url:?} in `alertmanagers`");
-        url.parse().map_err(|why: String| Error::usage(doing).because(why))
+        let headline = format!("cannot use {url:?} in `alertmanagers`");
+        url.parse().map_err(|why: String| Error::usage(headline).because(why))
     };
     let access = match host.monitor() {
         Some(monitor) => Access {
@@ -112,22 +112,22 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
         ("listen.http", settings.http.to_string()),
     ];
     match settings.service {
-        Kind::Gateway(own) => values.extend([
+        Kind::Gateway(service) => values.extend([
             ("role", Role::Gateway.to_string()),
-            ("listen.client", own.listen.to_string()),
-            ("socket", own.socket.unwrap_or_default().display().to_string()),
-            ("hold", duration(own.hold.as_millis() as u64)),
-            ("memory", mebibytes(own.memory_bytes)),
+            ("listen.client", service.listen.to_string()),
+            ("socket", service.socket.unwrap_or_default().display().to_string()),
+            ("hold", duration(service.hold.as_millis() as u64)),
+            ("memory", mebibytes(service.memory_bytes)),
         ]),
-        Kind::Monitor(own) => values.extend([
+        Kind::Monitor(service) => values.extend([
             ("role", Role::Monitor.to_string()),
-            ("listen.prometheus", own.components.prometheus.to_string()),
-            ("listen.grafana", own.components.grafana.to_string()),
-            ("listen.alertmanager", own.alertmanager.to_string()),
-            ("scrape_interval", duration(own.components.scrape_interval.as_millis() as u64)),
+            ("listen.prometheus", service.components.prometheus.to_string()),
+            ("listen.grafana", service.components.grafana.to_string()),
+            ("listen.alertmanager", service.alertmanager.to_string()),
+            ("scrape_interval", duration(service.components.scrape_interval.as_millis() as u64)),
             (
                 "alertmanager_config",
-                own.alertmanager_config.unwrap_or_default().display().to_string(),
+                service.alertmanager_config.unwrap_or_default().display().to_string(),
             ),
         ]),
     }

@@ -25,7 +25,7 @@ pub struct Backups {
 impl Backups {
     /// Combines the nodes' backup reports into one summary: the longest interval, the newest
     /// backup, and all failures. Returns `None` if none of these nodes has scheduled backups.
-    pub(super) fn of(statuses: &[&NodeStatus]) -> Option<Backups> {
+    pub(super) fn from_statuses(statuses: &[&NodeStatus]) -> Option<Backups> {
         let mut summary: Option<Backups> = None;
         for status in statuses {
             let Some(report) = &status.backup else { continue };
@@ -63,11 +63,11 @@ impl Backups {
             next_step: "fix the cause. Each host retries at its next scheduled backup".into(),
             needs_up: false,
         });
-        self.too_old().into_iter().chain(failed).collect()
+        self.check_overdue().into_iter().chain(failed).collect()
     }
 
     /// Reports that the newest backup is older than two intervals plus a grace period.
-    fn too_old(&self) -> Option<Finding> {
+    fn check_overdue(&self) -> Option<Finding> {
         let age_ms_max = self.every_ms.saturating_mul(2).saturating_add(GRACE_MS);
         let age = duration(self.age_ms.filter(|age_ms| *age_ms > age_ms_max)?);
         let every = duration(self.every_ms);
@@ -104,7 +104,7 @@ mod tests {
             }),
             ..NodeStatus::default()
         });
-        let backups = Backups::of(&[&first, &second]).unwrap();
+        let backups = Backups::from_statuses(&[&first, &second]).unwrap();
         (
             backups.summary(),
             backups.findings().into_iter().map(|it| (it.severity, it.what.to_string())).collect(),

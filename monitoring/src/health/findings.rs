@@ -2,7 +2,7 @@
 //! the operator can do about it. Names in parentheses refer to the Prometheus alert with the same
 //! threshold.
 
-use api::format::{counted, duration, mebibytes, millis, used_percent};
+use api::format::{duration, mebibytes, millis, pluralize, used_percent};
 use api::last_copy::InstallBlocker;
 use api::messages::{Message, Verb, message};
 use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTART_WINDOW_MS};
@@ -34,7 +34,7 @@ pub struct Finding {
 impl Finding {
     /// Reports that an installed file on host `name` was modified or deleted. `part` says which
     /// one, such as "binary".
-    pub fn changed(name: &str, part: &str) -> Finding {
+    pub fn modified_installation(name: &str, part: &str) -> Finding {
         Finding {
             severity: Severity::Advice,
             what: message!("the node {part} on {name} was modified or deleted after installation")
@@ -80,39 +80,40 @@ const STABLE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Runs all per-node health checks on one member, and returns the problems found.
-pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
+pub(super) fn check_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     let checks = [
-        lost_data,
-        corruption,
-        blocked_install,
-        stuck,
-        restarts,
-        disk,
-        last_copy,
-        slow_sync,
-        resignation,
-        certificate,
+        check_lost_data,
+        check_corruption,
+        check_blocked_install,
+        check_stuck,
+        check_restarts,
+        check_disk,
+        check_last_copy,
+        check_slow_sync,
+        check_resignation,
+        check_certificate,
     ];
     checks.into_iter().filter_map(|check| check(status))
 }
 
 /// Returns the first finding, if any, that makes this node too unreliable to count towards fault
 /// tolerance.
-pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
-    of_node(status).find(|finding| finding.severity == Severity::Unreliable)
+pub(super) fn first_unreliable(status: &NodeStatus) -> Option<Finding> {
+    check_node(status).find(|finding| finding.severity == Severity::Unreliable)
 }
 
 /// Reports a slow leader and recommends a replacement. `followers` are the healthy voters that
 /// could replace it.
-pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
-    let is_fit = |status: &&NodeStatus| disk(status).is_none() && status.resignation.is_none();
-    let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(is_fit).collect();
+pub(super) fn check_slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
+    let is_eligible =
+        |status: &&NodeStatus| check_disk(status).is_none() && status.resignation.is_none();
+    let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(is_eligible).collect();
     // Report at most one of the two problems, so that we never recommend two different leaders.
-    slow_cpu(leader, &candidates).or_else(|| slower_disk(leader, &candidates))
+    check_slow_cpu(leader, &candidates).or_else(|| check_slower_disk(leader, &candidates))
 }
 
 /// Reports a running node whose data directory is gone (PaxosDataFolderLost).
-fn lost_data(status: &NodeStatus) -> Option<Finding> {
+fn check_lost_data(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     status.has_lost_data.then(|| Finding {
         severity: Severity::Unreliable,
@@ -127,7 +128,7 @@ fn lost_data(status: &NodeStatus) -> Option<Finding> {
 }
 
 /// Reports lost slots, corrupt files, or a repair within the last week (PaxosDiskDamaged).
-fn corruption(status: &NodeStatus) -> Option<Finding> {
+fn check_corruption(status: &NodeStatus) -> Option<Finding> {
     let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
     if let Some(slots) = status.lost_slots() {
         return Some(Finding {
@@ -144,7 +145,7 @@ fn corruption(status: &NodeStatus) -> Option<Finding> {
         });
     }
     if scrub.corrupt_count > 0 {
-        let files = counted(scrub.corrupt_count as usize, "corrupt file");
+        let files = pluralize(scrub.corrupt_count as usize, "corrupt file");
         return Some(Finding {
             severity: Severity::Unreliable,
             what: message!("{name} has {files}, so it might fail to restart").about(name),
@@ -157,7 +158,7 @@ fn corruption(status: &NodeStatus) -> Option<Finding> {
         });
     }
     let ago = duration(scrub.repaired_ago_ms.filter(|ago_ms| *ago_ms < 7 * DAY_MS)?);
-    let files = counted(scrub.repaired_count as usize, "corrupt file");
+    let files = pluralize(scrub.repaired_count as usize, "corrupt file");
     Some(Finding {
         severity: Severity::Advice,
         what: message!("{name} repaired {files}, most recently {ago} ago"),
@@ -175,7 +176,7 @@ fn corruption(status: &NodeStatus) -> Option<Finding> {
 ///
 /// The node itself is healthy, so this finding is only advice and does not block restarts or
 /// upgrades.
-fn last_copy(status: &NodeStatus) -> Option<Finding> {
+fn check_last_copy(status: &NodeStatus) -> Option<Finding> {
     let (name, file) = (&status.name, status.last_copy_file.as_ref()?);
     Some(Finding {
         severity: Severity::Advice,
@@ -194,7 +195,7 @@ fn last_copy(status: &NodeStatus) -> Option<Finding> {
 
 /// Reports a node that cannot catch up, because it must save its current state to a file before
 /// installing a snapshot, and saving has failed (alert PaxosSnapshotInstallBlocked).
-fn blocked_install(status: &NodeStatus) -> Option<Finding> {
+fn check_blocked_install(status: &NodeStatus) -> Option<Finding> {
     let (name, blocker) = (&status.name, status.install_blocker?);
     let next_step = match blocker {
         InstallBlocker::NoSpace => {
@@ -222,22 +223,22 @@ fn blocked_install(status: &NodeStatus) -> Option<Finding> {
 }
 
 /// Reports a node that responds, but whose event loop has stopped updating its status.
-fn stuck(status: &NodeStatus) -> Option<Finding> {
+fn check_stuck(status: &NodeStatus) -> Option<Finding> {
     let (name, age) = (&status.name, duration(status.age_ms));
     status.is_stuck().then(|| Finding {
         severity: Severity::Unreliable,
         what: message!("{name} is running, but its event loop has been stuck for {age}"),
         needs_up: false,
-        next_step: restart_if_frozen(name),
+        next_step: restart_advice(name),
     })
 }
 
-pub(super) fn restart_if_frozen(name: &str) -> Message {
+pub(super) fn restart_advice(name: &str) -> Message {
     message!("if it stays frozen, ", Verb::Restart.on(name), " kills and restarts it")
 }
 
 /// Reports a node that has crashed repeatedly. Downgraded to advice once the node is stable again.
-fn restarts(status: &NodeStatus) -> Option<Finding> {
+fn check_restarts(status: &NodeStatus) -> Option<Finding> {
     let (name, ago_ms) = (&status.name, &status.restarts_ago_ms);
     let (first_ago_ms, last_ago_ms) = (ago_ms.iter().max()?, ago_ms.iter().min()?);
     if ago_ms.len() < RESTARTS_MIN {
@@ -247,7 +248,7 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
     // crashes.
     let mean_gap_ms = (first_ago_ms - last_ago_ms) / (ago_ms.len() as u64 - 1);
     let is_over = *last_ago_ms > mean_gap_ms.saturating_mul(3).min(STABLE_MS);
-    let (times, minutes) = (counted(ago_ms.len(), "time"), RESTART_WINDOW_MS / 60_000);
+    let (times, minutes) = (pluralize(ago_ms.len(), "time"), RESTART_WINDOW_MS / 60_000);
     let stable_note = if is_over {
         format!(", but has been up for {}", duration(*last_ago_ms))
     } else {
@@ -261,13 +262,13 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-pub(super) fn modified_binary(sample: &Sample) -> Option<Finding> {
+pub(super) fn check_modified_binary(sample: &Sample) -> Option<Finding> {
     let status = &sample.outcome.as_ref().ok()?.status;
-    status.has_changed_binary.then(|| Finding::changed(&sample.target.node, "binary"))
+    status.has_changed_binary.then(|| Finding::modified_installation(&sample.target.node, "binary"))
 }
 
 /// Reports a disk that has run out of space or inodes, or is about to.
-fn disk(status: &NodeStatus) -> Option<Finding> {
+fn check_disk(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     let space_percent = used_percent(status.disk_free_bytes, status.disk_total_bytes).unwrap_or(0);
     let inode_percent =
@@ -311,7 +312,7 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
 
 /// Reports why the leader is in read-only mode, in which only reads and deletions work (alert
 /// PaxosReadOnly).
-pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Finding> {
+pub(super) fn check_read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Finding> {
     let has_full_disk = members.iter().any(|status| status.disk_is_full);
     let (cause, next_step) = if !has_full_disk && members.iter().any(|it| it.has_lost_data) {
         (
@@ -335,7 +336,7 @@ pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<
 
 /// Reports that the dataset is near or at this node's memory limit (alert PaxosStoreFull).
 /// `rejected_ago_ms` is the time since a write was last rejected because of that limit.
-pub(super) fn memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Finding> {
+pub(super) fn check_memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Finding> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
     // Report rejected writes only while the node is connected to the leader, because its memory
@@ -366,13 +367,15 @@ pub(super) fn memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Optio
 }
 
 /// Reports a disk whose p99 fsync latency is at least [`SLOW_SYNC_US`].
-fn slow_sync(status: &NodeStatus) -> Option<Finding> {
-    let took = status.sync_p99_us.filter(|took_us| *took_us >= SLOW_SYNC_US).map(millis)?;
+fn check_slow_sync(status: &NodeStatus) -> Option<Finding> {
+    let latency =
+        status.sync_p99_us.filter(|latency_us| *latency_us >= SLOW_SYNC_US).map(millis)?;
     let name = &status.name;
     Some(Finding {
         severity: Severity::Advice,
         what: message!(
-            "the disk of {name} is slow: fsync takes {took} (99th percentile over the last minute)"
+            "the disk of {name} is slow: fsync takes {latency} (99th percentile over the last \
+             minute)"
         ),
         needs_up: false,
         next_step: message!(Verb::Check.on(name), " benchmarks the disk"),
@@ -380,13 +383,13 @@ fn slow_sync(status: &NodeStatus) -> Option<Finding> {
 }
 
 /// Reports a certificate that has expired or expires soon (PaxosCertificateExpiresSoon).
-fn certificate(status: &NodeStatus) -> Option<Finding> {
+fn check_certificate(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     let left_ms = status.certificate_expires_ms?.saturating_sub(status.time_ms);
     let (severity, state) = match left_ms.div_ceil(DAY_MS) {
         0 => (Severity::Degrades, "has expired, so clients refuse to connect".to_owned()),
         days @ ..=CERTIFICATE_WARNING_DAYS => {
-            (Severity::Advice, format!("expires within {}", counted(days as usize, "day")))
+            (Severity::Advice, format!("expires within {}", pluralize(days as usize, "day")))
         }
         _ => return None,
     };
@@ -401,7 +404,7 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
 }
 
 /// Reports a previous leader that stepped down because it was slow.
-fn resignation(status: &NodeStatus) -> Option<Finding> {
+fn check_resignation(status: &NodeStatus) -> Option<Finding> {
     let (name, why) = (&status.name, status.resignation?);
     let ago = duration(status.time_ms.saturating_sub(why.time_ms));
     let causes = if why.was_cpu_starved() {
@@ -421,13 +424,13 @@ fn resignation(status: &NodeStatus) -> Option<Finding> {
 /// of the `candidates` does not (alert PaxosLeaderSlow). If all nodes are CPU-starved, as on a
 /// single busy machine, a different leader would not help. A starved leader that has little work to
 /// do is not reported, because it steps down automatically.
-fn slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
+fn check_slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let leader_load = leader.loop_load?;
     let is_starved =
         leader_load.waiting >= SLOW_WAITING_MIN && leader_load.working >= SLOW_WORKING_MIN;
     let loads = candidates.iter().filter_map(|status| Some((status, status.loop_load?)));
-    let unhindered = loads.filter(|(_, load)| load.waiting <= load.working.min(FREE_WAITING_MAX));
-    let (successor, _) = unhindered.min_by(|(_, a), (_, b)| a.waiting.total_cmp(&b.waiting))?;
+    let not_starved = loads.filter(|(_, load)| load.waiting <= load.working.min(FREE_WAITING_MAX));
+    let (successor, _) = not_starved.min_by(|(_, a), (_, b)| a.waiting.total_cmp(&b.waiting))?;
     let (name, successor, percent) = (&leader.name, &successor.name, leader_load.waiting * 100.0);
     is_starved.then(|| Finding {
         severity: Severity::Degrades,
@@ -443,18 +446,18 @@ fn slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> 
 }
 
 /// Recommends the candidate with the fastest disk, if the leader's disk is much slower.
-fn slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
+fn check_slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let leader_us = leader.sync_p99_us?;
     let sync_times =
         candidates.iter().filter_map(|status| Some((status.sync_p99_us?, &status.name)));
     let (other_us, other) = sync_times.min()?;
-    let (name, took, other_took) = (&leader.name, millis(leader_us), millis(other_us));
+    let (name, latency, other_latency) = (&leader.name, millis(leader_us), millis(other_us));
     let too_slow_us = SLOW_LEADER_US.max(other_us.saturating_mul(SLOWER_DISK_FACTOR));
     (leader_us >= too_slow_us).then(|| Finding {
         severity: Severity::Advice,
         what: message!(
-            "the leader {name} has a slower disk than {other} (fsync takes {took}, versus \
-             {other_took} on {other})"
+            "the leader {name} has a slower disk than {other} (fsync takes {latency}, versus \
+             {other_latency} on {other})"
         ),
         needs_up: false,
         next_step: message!(Verb::MemberLead.with(other), " speeds up writes"),
@@ -470,7 +473,7 @@ mod tests {
         let on_day = |day: u64, certificate_expires_ms| {
             let (name, time_ms) = ("n1".to_owned(), day * DAY_MS);
             let status = NodeStatus { name, time_ms, certificate_expires_ms, ..Default::default() };
-            of_node(&status).next().map(|finding| (finding.severity, finding.what.to_string()))
+            check_node(&status).next().map(|finding| (finding.severity, finding.what.to_string()))
         };
         let expires_ms = Some(100 * DAY_MS);
         assert_eq!((on_day(69, expires_ms), on_day(200, None)), (None, None));

@@ -23,7 +23,7 @@ impl Hint {
         Hint { text: what.into(), up_or_start: Some(next_step.into()), node_to_start: None }
     }
 
-    pub(super) fn down(name: &str, reason: &str) -> Hint {
+    pub(super) fn node_down(name: &str, reason: &str) -> Hint {
         let next_step =
             message!(Verb::Logs.on(name), " shows why, and ", Verb::Start.on(name), " starts it");
         let hint = Hint::with_up_or_start(format!("{name} is down ({reason})"), next_step);

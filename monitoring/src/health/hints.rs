@@ -30,8 +30,8 @@ impl View<'_> {
     ) -> Vec<Hint> {
         let mut hints = Vec::new();
         match verdict {
-            Health::Unavailable => hints.push(self.why_unavailable()),
-            Health::Unknown => hints.push(why_unknown(rows).to_owned().into()),
+            Health::Unavailable => hints.push(self.unavailable_hint()),
+            Health::Unknown => hints.push(unknown_health_hint(rows).to_owned().into()),
             _ => {}
         }
         let urgent_count = findings.partition_point(|finding| finding.severity < Severity::Advice);
@@ -40,9 +40,11 @@ impl View<'_> {
         hints.extend(
             self.stale_disks.iter().map(|id| stale_disk_hint(&self.configuration.name_of(*id))),
         );
-        let hint_of_node = |(sample, row): (&Sample, &Row)| {
+        let hint_for_node = |(sample, row): (&Sample, &Row)| {
             // The stale-disk hint already explains why this node is down or unhealthy.
-            if self.stale_disks.contains(&row.id) && (row.state == State::Down || row.is_marked()) {
+            if self.stale_disks.contains(&row.id)
+                && (row.state == State::Down || row.is_marked_unhealthy())
+            {
                 return None;
             }
             self.isolation_hint(sample)
@@ -51,11 +53,11 @@ impl View<'_> {
                 .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
                 .map(|hint| hint.about(&row.node))
         };
-        hints.extend(samples.iter().zip(rows).filter_map(hint_of_node));
-        let slowed = self.leader.and_then(|leader| writers_slowed(&leader.peers));
-        hints.extend(slowed.map(|slowed| {
+        hints.extend(samples.iter().zip(rows).filter_map(hint_for_node));
+        let throttling = self.leader.and_then(|leader| writers_slowed(&leader.peers));
+        hints.extend(throttling.map(|throttling| {
             format!(
-                "{slowed}: clients are writing faster than this node can receive. Use a faster \
+                "{throttling}: clients are writing faster than this node can receive. Use a faster \
                  network link, or stop the node if write throughput matters more than this replica"
             )
             .into()
@@ -70,7 +72,7 @@ impl View<'_> {
         hints.extend(self.unfinished_upgrade_hint());
         hints.extend(self.membership_hints(rows).into_iter().map(Hint::from));
         hints.extend(self.two_leaders_hint().map(Hint::from));
-        if rows.iter().any(Row::is_marked) {
+        if rows.iter().any(Row::is_marked_unhealthy) {
             hints.push("`!` marks a node that does not count toward the quorum".to_owned().into());
         }
         hints
@@ -98,7 +100,7 @@ impl View<'_> {
              `paxosctl restore --set-aside FILE`"
         ))];
         let covered_findings =
-            Vec::from_iter(lost.iter().filter_map(|it| findings::unreliable(it)));
+            Vec::from_iter(lost.iter().filter_map(|it| findings::first_unreliable(it)));
         let others =
             urgent.iter().filter(|it| covered_findings.iter().all(|lost| lost.what != it.what));
         hints.extend(others.map(Finding::hint));
@@ -164,7 +166,7 @@ impl View<'_> {
     }
 
     /// Explains why the cluster is not serving requests: too few voters, lost slots, or no leader.
-    fn why_unavailable(&self) -> Hint {
+    fn unavailable_hint(&self) -> Hint {
         if self.statuses.is_empty() {
             return Hint::with_up_or_start(
                 "no node is serving requests",
@@ -172,7 +174,8 @@ impl View<'_> {
                  the nodes that are down",
             );
         }
-        let (voters_read, voters) = (self.voters_read(), self.configuration.voters().count());
+        let (voters_read, voters) =
+            (self.readable_voter_count(), self.configuration.voters().count());
         let verb = if voters_read == 1 { "is responding" } else { "are responding" };
         if voters_read < self.quorum {
             format!("only {voters_read} of {voters} voters {verb}, but {} are needed", self.quorum)
@@ -256,15 +259,16 @@ impl View<'_> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
         let supported = |status: &NodeStatus| status.store_version_newest.max(1);
         let newest = members().map(|status| supported(status)).max().unwrap_or(1);
-        let in_effect = self.configuration.store_version;
-        let behind = members().filter(|status| supported(status) < newest.max(in_effect));
-        let hints = behind.map(|status| {
-            let (name, own) = (&status.name, supported(status));
-            let what = format!("{name} supports store versions up to {own}");
-            let hint = if own < in_effect {
+        let active_version = self.configuration.store_version;
+        let outdated = members().filter(|status| supported(status) < newest.max(active_version));
+        let hints = outdated.map(|status| {
+            let (name, own_version) = (&status.name, supported(status));
+            let what = format!("{name} supports store versions up to {own_version}");
+            let hint = if own_version < active_version {
                 Hint::with_up_or_start(
                     format!(
-                        "{what}, but {in_effect} is in effect, so {name} no longer applies commands"
+                        "{what}, but {active_version} is in effect, so {name} no longer applies \
+                         commands"
                     ),
                     "`paxosctl up` installs the newer release",
                 )
@@ -286,9 +290,9 @@ impl View<'_> {
     /// or if a member still has snapshots of an older version.
     fn unfinished_upgrade_hint(&self) -> Option<Hint> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
-        let in_effect = self.configuration.store_version;
+        let active_version = self.configuration.store_version;
         let supported = members().map(|status| status.store_version_newest).min()?;
-        if supported > in_effect {
+        if supported > active_version {
             return Some(Hint::with_up_or_start(
                 format!(
                     "the upgrade is not finished, so store version {supported} is not enabled yet"
@@ -296,9 +300,9 @@ impl View<'_> {
                 "`paxosctl up --finish` enables it. After that, you cannot roll back",
             ));
         }
-        let late = members().find(|status| status.store_version_on_disk < in_effect)?;
+        let late = members().find(|status| status.store_version_on_disk < active_version)?;
         let what = format!("the upgrade is not finished, because {} has old snapshots", late.name);
-        (supported == in_effect).then(|| {
+        (supported == active_version).then(|| {
             Hint::with_up_or_start(
                 what,
                 "`paxosctl up --finish` waits for new snapshots to replace them",
@@ -313,14 +317,15 @@ impl View<'_> {
             return Vec::new();
         }
         let difference = |row: &Row| {
-            let wanted_role = self.expect.voters.contains(&row.id).then_some(MemberRole::Voter);
-            membership::difference(&row.node, row.id, wanted_role, &self.configuration)
+            let expected_role =
+                self.expectations.voters.contains(&row.id).then_some(MemberRole::Voter);
+            membership::difference_hint(&row.node, row.id, expected_role, &self.configuration)
         };
         let is_in_inventory = |id: u32| rows.iter().any(|row| row.id == id);
         let unlisted =
             self.configuration.members.iter().filter(|member| !is_in_inventory(member.id));
         let hints = rows.iter().filter_map(difference);
-        hints.chain(unlisted.map(membership::not_in_inventory)).collect()
+        hints.chain(unlisted.map(membership::not_in_inventory_hint)).collect()
     }
 
     /// Returns a hint if several nodes claim to be the leader, with different ballots.
@@ -356,7 +361,7 @@ fn stale_disk_hint(name: &str) -> Hint {
     )
 }
 
-fn why_unknown(rows: &[Row]) -> &'static str {
+fn unknown_health_hint(rows: &[Row]) -> &'static str {
     if rows.iter().all(|row| row.state == State::Unreachable) {
         "no host is reachable, so the problem may be this machine's network"
     } else {
@@ -367,7 +372,7 @@ fn why_unknown(rows: &[Row]) -> &'static str {
 
 /// Returns the hint for a node whose process is running but does not return its status.
 pub fn frozen_hint(name: &str) -> Message {
-    message!("{name} is running, but not responding: ", findings::restart_if_frozen(name))
+    message!("{name} is running, but not responding: ", findings::restart_advice(name))
 }
 
 /// Returns a hint about a member's problem, if it has one. `is_alive` is true if the node is known
@@ -377,8 +382,8 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
     Some(match (row.state, &sample.outcome) {
         (State::NonMember, _) => return None,
         // This node's problem is a `Finding`, which already produces a hint.
-        (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
-        (State::Down, _) => Hint::down(name, reason),
+        (_, Ok(reading)) if findings::first_unreliable(&reading.status).is_some() => return None,
+        (State::Down, _) => Hint::node_down(name, reason),
         (_, Err(Failure::Frozen(_))) => frozen_hint(name).into(),
         (State::NoResponse, _) => Hint::from(message!(
             "{name} did not respond in time ({reason}): `paxosctl status --timeout 60s` waits \
@@ -423,7 +428,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
 }
 
 /// Finds safety violations: pairs of node statuses that cannot both be true.
-pub(super) fn contradictions(statuses: &[&NodeStatus]) -> Vec<String> {
+pub(super) fn find_contradictions(statuses: &[&NodeStatus]) -> Vec<String> {
     let mut found = Vec::new();
     // Node names, grouped by slot and then by state hash at that slot.
     let mut hashes: BTreeMap<u64, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();

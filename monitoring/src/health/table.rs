@@ -1,6 +1,6 @@
 //! Formats a [`ClusterStatus`] as text. `ctl` adds colors and column widths.
 
-use api::format::{counted, duration, grouped, mebibytes, millis};
+use api::format::{duration, group_digits, mebibytes, millis, pluralize};
 
 use super::{Backups, ClusterStatus, Health, Leader, Row, State};
 
@@ -30,16 +30,16 @@ impl Health {
 impl ClusterStatus {
     /// Returns the first line of `paxosctl status`.
     pub fn headline(&self) -> String {
-        self.facts().join("   ")
+        self.headline_segments().join("   ")
     }
 
     /// Returns the segments of `paxosctl status`'s first line: the cluster name, the health
     /// verdict, and the figures behind that verdict.
-    pub fn facts(&self) -> Vec<String> {
+    pub fn headline_segments(&self) -> Vec<String> {
         let mut parts = vec![format!("cluster {}", self.cluster), self.verdict.to_string()];
         if self.verdict == Health::Unknown {
             let read_count = self.up - self.unreadable;
-            parts.push(format!("{read_count} of {} could be read", counted(self.total, "node")));
+            parts.push(format!("{read_count} of {} could be read", pluralize(self.total, "node")));
         } else {
             parts.extend(self.rejects_writes.then(|| "writes are rejected".to_owned()));
             parts.push(format!("{}/{} up", self.up, self.total));
@@ -49,21 +49,22 @@ impl ClusterStatus {
                 }
                 None => "no leader".to_owned(),
             });
-            parts.push(format!("chosen {}", grouped(self.chosen_slot)));
+            parts.push(format!("chosen {}", group_digits(self.chosen_slot)));
             if self.verdict != Health::Unavailable {
                 parts.push(format!("can lose {} more", self.headroom));
             } else if self.voters > 0 && self.voters_missing > 0 {
-                parts.push(format!("needs {}", counted(self.voters_missing, "more voter")));
+                parts.push(format!("needs {}", pluralize(self.voters_missing, "more voter")));
             }
             if self.total > self.up {
-                parts.push(format!("{} not responding", counted(self.total - self.up, "node")));
+                parts.push(format!("{} not responding", pluralize(self.total - self.up, "node")));
             }
             if self.unreadable > 0 {
-                parts.push(format!("{} not readable from here", counted(self.unreadable, "node")));
+                parts
+                    .push(format!("{} not readable from here", pluralize(self.unreadable, "node")));
             }
             let has_any_status = self.up > self.unreadable;
             if has_any_status {
-                parts.push(counted(self.leader_changes as usize, "leader change"));
+                parts.push(pluralize(self.leader_changes as usize, "leader change"));
                 parts.push(match self.store_limit_bytes {
                     0 => format!("data {}", mebibytes(self.store_bytes)),
                     limit => {
@@ -106,7 +107,7 @@ impl Row {
 
     /// Returns whether the table marks the node with `!`, which means that the node's status was
     /// read and shows it to be unhealthy.
-    pub(super) fn is_marked(&self) -> bool {
+    pub(super) fn is_marked_unhealthy(&self) -> bool {
         self.via.is_some() && self.reason.is_some()
     }
 
@@ -125,6 +126,6 @@ impl Row {
             State::Down => "DOWN",
             State::Unexpected => "UNEXPECTED",
         };
-        format!("{word}{}", if self.is_marked() { "!" } else { "" })
+        format!("{word}{}", if self.is_marked_unhealthy() { "!" } else { "" })
     }
 }

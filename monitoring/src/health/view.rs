@@ -11,7 +11,7 @@ use super::{Expectations, Leader, Row, State, most_common};
 use crate::sample::{Failure, Sample, Target};
 
 pub(super) struct View<'a> {
-    pub(super) expect: &'a Expectations,
+    pub(super) expectations: &'a Expectations,
     /// The statuses that could be read, at most one for each node.
     pub(super) statuses: Vec<&'a NodeStatus>,
     pub(super) configuration: Configuration,
@@ -30,19 +30,19 @@ pub(super) struct View<'a> {
 
 impl<'a> View<'a> {
     /// Derives the configuration, the leader and the healthy voters from the statuses that were read.
-    pub(super) fn new(samples: &'a [Sample], expect: &'a Expectations) -> View<'a> {
+    pub(super) fn new(samples: &'a [Sample], expectations: &'a Expectations) -> View<'a> {
         let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
         let statuses: Vec<&NodeStatus> = readings.map(|reading| &reading.status).collect();
         let configuration = status::newest_configuration(statuses.iter().copied());
         let leader = status::leader(statuses.iter().copied());
         let mut view = View {
-            expect,
+            expectations,
             configuration: configuration.cloned().unwrap_or_default(),
             leader,
             healthy: BTreeSet::new(),
             stale_disks: status::stale_members(statuses.iter().copied()),
             quorum: 0,
-            lag_slots_max: match expect.max_lag_slots {
+            lag_slots_max: match expectations.max_lag_slots {
                 0 => LAG_SLOTS_MAX,
                 slots => slots,
             },
@@ -57,7 +57,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the number of voters whose status was read, healthy or not.
-    pub(super) fn voters_read(&self) -> usize {
+    pub(super) fn readable_voter_count(&self) -> usize {
         self.statuses.iter().filter(|status| self.configuration.is_voter(status.id)).count()
     }
 
@@ -73,25 +73,28 @@ impl<'a> View<'a> {
     /// Returns the findings for all members and the leader, most urgent first.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let members = self.members();
-        let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
+        let mut found: Vec<Finding> = members.clone().flat_map(findings::check_node).collect();
         // Any node may report that a write was rejected for lack of memory, but we attribute the
         // rejection to the node with the lowest memory limit.
         let rejected_ago_ms =
             members.clone().filter_map(|status| status.rejected_write_ago_ms).min();
         for status in members.clone() {
             let has_lowest_limit = Some(status.store_limit_bytes) == self.lowest_limit_bytes();
-            found.extend(findings::memory(status, rejected_ago_ms.filter(|_| has_lowest_limit)));
+            found.extend(findings::check_memory(
+                status,
+                rejected_ago_ms.filter(|_| has_lowest_limit),
+            ));
         }
         if let Some(leader) = self.leader {
-            found.extend(findings::read_only(leader, &Vec::from_iter(members.clone())));
+            found.extend(findings::check_read_only(leader, &Vec::from_iter(members.clone())));
             let is_healthy_follower =
                 |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
-            found.extend(findings::slow_leader(
+            found.extend(findings::check_slow_leader(
                 leader,
                 &members.filter(is_healthy_follower).collect::<Vec<_>>(),
             ));
         }
-        found.extend(Backups::of(&self.statuses).iter().flat_map(Backups::findings));
+        found.extend(Backups::from_statuses(&self.statuses).iter().flat_map(Backups::findings));
         found.sort_by_key(|finding| finding.severity);
         found
     }
@@ -101,7 +104,7 @@ impl<'a> View<'a> {
         if self.stale_disks.contains(&status.id) {
             return Some("is rejected because its data directory is stale".to_owned());
         }
-        if let Some(finding) = findings::unreliable(status) {
+        if let Some(finding) = findings::first_unreliable(status) {
             return Some(finding.what.to_string());
         }
         if let Err(reason) = status.readiness(self.lag_slots_max) {
@@ -126,7 +129,7 @@ impl<'a> View<'a> {
     /// * The leader itself reports that it is connected to enough voters.
     /// * The leader could not be read, but enough followers report that they follow it.
     pub(super) fn acknowledged_leader(&self) -> Option<Leader> {
-        let Some(leader) = self.leader else { return self.unread_leader() };
+        let Some(leader) = self.leader else { return self.infer_leader_from_followers() };
         let has_healthy_quorum =
             self.healthy.contains(&leader.id) && self.healthy.len() >= self.quorum;
         let is_connected_voter =
@@ -138,7 +141,7 @@ impl<'a> View<'a> {
 
     /// Infers the leader from its followers' statuses when the leader's own status could not be
     /// read. Returns `None` unless the leader and its healthy followers form a quorum.
-    fn unread_leader(&self) -> Option<Leader> {
+    fn infer_leader_from_followers(&self) -> Option<Leader> {
         let mut followers: BTreeMap<u32, Vec<&NodeStatus>> = BTreeMap::new();
         for status in self.statuses.iter().filter(|status| self.healthy.contains(&status.id)) {
             followers.entry(status.leader?).or_default().push(status);
@@ -183,7 +186,7 @@ impl<'a> View<'a> {
         // nodes.
         let mut voters: BTreeSet<u32> = self.configuration.voters().map(|voter| voter.id).collect();
         if voters.is_empty() {
-            voters.clone_from(&self.expect.voters);
+            voters.clone_from(&self.expectations.voters);
         }
         if voters.is_empty() {
             voters = samples.iter().map(|sample| sample.target.id).collect();
@@ -283,7 +286,7 @@ impl<'a> View<'a> {
                         status.disk_total_bytes,
                     ),
                     version: Some(status.version_and_build()),
-                    version_drift: self.is_other_version(status),
+                    version_drift: self.has_version_drift(status),
                     via: Some(reading.via),
                     ..base
                 }
@@ -308,7 +311,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether the node runs a different version or build than most nodes.
-    fn is_other_version(&self, status: &NodeStatus) -> bool {
+    fn has_version_drift(&self, status: &NodeStatus) -> bool {
         let version = most_common(self.statuses.iter().map(|other| &other.version));
         let build = most_common(self.statuses.iter().map(|other| &other.build));
         version.is_some_and(|version| version != status.version)

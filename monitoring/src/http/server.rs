@@ -32,7 +32,7 @@ pub struct Request {
 impl Request {
     /// Extracts the fields that our endpoints need. Returns `None` if `Host` or `Origin` is
     /// invalid.
-    fn of(request: hyper::Request<Incoming>) -> Option<Request> {
+    fn from_hyper(request: hyper::Request<Incoming>) -> Option<Request> {
         let mut hosts = Vec::new();
         for host in request.headers().get_all(HOST) {
             hosts.push(host.to_str().ok()?.to_ascii_lowercase());
@@ -94,7 +94,7 @@ pub async fn serve<F: Future<Output = HttpResponse>>(
 ) -> io::Result<()> {
     let response_is_ready = Notify::new();
     let respond = |request| async {
-        let response = match Request::of(request) {
+        let response = match Request::from_hyper(request) {
             Some(request) => response(request).await,
             None => HttpResponse::plain(400, "invalid Host or Origin header\n"),
         };
@@ -113,10 +113,10 @@ pub async fn serve<F: Future<Output = HttpResponse>>(
         tokio::time::sleep(SEND_TIMEOUT).await;
     };
     tokio::select! {
-        ended = connection => match ended {
+        result = connection => match result {
             // hyper has already responded to the invalid request.
             Err(error) if error.is_parse() => Ok(()),
-            ended => ended.map_err(io::Error::other),
+            result => result.map_err(io::Error::other),
         },
         () = send_timeout => Err(io::ErrorKind::TimedOut.into()),
     }

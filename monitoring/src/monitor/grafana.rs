@@ -74,12 +74,13 @@ impl InstallDirs {
     fn find(root: &Path, binary: Option<&Path>) -> InstallDirs {
         let package_home = root.join("usr/share/grafana");
         let home = binary.and_then(home_of).unwrap_or_else(|| package_home.clone());
-        let shipped = home.join("data/plugins-bundled");
+        let default_dir = home.join("data/plugins-bundled");
         // Some packages move the plugins to this directory during installation.
-        let moved = root.join("var/lib/grafana/plugins-bundled");
+        let relocated_dir = root.join("var/lib/grafana/plugins-bundled");
         let has_plugin = |directory: &Path| directory.join("prometheus/plugin.json").is_file();
-        let is_moved = home == package_home && !has_plugin(&shipped) && has_plugin(&moved);
-        InstallDirs { home, bundled_plugins: if is_moved { moved } else { shipped } }
+        let is_moved =
+            home == package_home && !has_plugin(&default_dir) && has_plugin(&relocated_dir);
+        InstallDirs { home, bundled_plugins: if is_moved { relocated_dir } else { default_dir } }
     }
 }
 
@@ -101,7 +102,10 @@ pub(crate) fn files(dir: &Path, settings: &ComponentSettings) -> Vec<File> {
 fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ComponentSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
-        ("http://127.0.0.1:9090", format!("http://{}", monitor::local(settings.prometheus))),
+        (
+            "http://127.0.0.1:9090",
+            format!("http://{}", monitor::local_address(settings.prometheus)),
+        ),
         // Grafana derives the time window of `rate()` queries from this setting. It must match the
         // scrape interval, because a window needs at least two samples.
         ("timeInterval: 5s", format!("timeInterval: {}ms", settings.scrape_interval.as_millis())),
@@ -181,7 +185,7 @@ async fn check_dashboard(address: SocketAddr, uid: &'static str) -> Result<(), F
     if code == 200 && body["dashboard"]["uid"] == uid {
         return Ok(());
     }
-    Err(Failure::Dashboard { uid, response: describe(code, &body) })
+    Err(Failure::Dashboard { uid, response: describe_response(code, &body) })
 }
 
 /// Makes Grafana send a query to Prometheus.
@@ -193,18 +197,19 @@ async fn check_data_source(address: SocketAddr) -> Result<(), Failure> {
     } else if body["messageId"] == "plugin.notRegistered" {
         Err(Failure::NoPlugin)
     } else {
-        Err(Failure::DataSource(describe(code, &body)))
+        Err(Failure::DataSource(describe_response(code, &body)))
     }
 }
 
 /// Returns the status code and the body. A body that is not JSON becomes `null`.
 async fn get_json(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
-    let response = http::get(&monitor::local(address).to_string(), path, RESPONSE_TIMEOUT).await;
+    let response =
+        http::get(&monitor::local_address(address).to_string(), path, RESPONSE_TIMEOUT).await;
     let response = response.map_err(|error| Failure::NoResponse(error.to_string()))?;
     Ok((response.code, serde_json::from_str(&response.text).unwrap_or_default()))
 }
 
-fn describe(code: u16, body: &Value) -> String {
+fn describe_response(code: u16, body: &Value) -> String {
     let message = body["message"].as_str().unwrap_or("unexpected response");
     let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
     format!("{} (HTTP {code})", sanitize_text(&message))

@@ -73,7 +73,7 @@ impl Connection {
         &self.stream
     }
 
-    pub(crate) fn note(&mut self, event: &Event) {
+    pub(crate) fn update_readiness(&mut self, event: &Event) {
         if event.is_read_closed() || event.is_error() {
             self.input = self.input.max(Input::Ending);
         } else if event.is_readable() {

@@ -241,11 +241,11 @@ impl EventLoop {
             self.has_new_clients |= event.token() == LISTENER;
             let socket = Socket(event.token().0 as u64);
             let Some(entry) = self.entries.get_mut(&socket) else { continue };
-            entry.connection.note(event);
+            entry.connection.update_readiness(event);
             // Handle a client's socket error here if we are not about to read from that socket.
             // Otherwise only a read would reveal the error, and the gateway might never notice it.
-            let is_read = entry.connection.can_read() && self.gateway.may_read(socket);
-            if event.is_error() && !is_read && matches!(entry.peer, Peer::Client) {
+            let will_read = entry.connection.can_read() && self.gateway.may_read(socket);
+            if event.is_error() && !will_read && matches!(entry.peer, Peer::Client) {
                 self.fail(socket, &ErrorKind::ConnectionReset.into());
             }
             self.enqueue(socket);
@@ -327,7 +327,7 @@ impl EventLoop {
         if self.client_count >= self.client_count_max {
             let _ = connection.write(TOO_MANY_CLIENTS);
             self.report.client_rejected(self.client_count_max);
-            self.gateway.ended(self.now_us, socket);
+            self.gateway.on_eof(self.now_us, socket);
         }
         match self.add(socket, connection, Peer::Client) {
             Ok(()) => self.client_count += 1,
@@ -346,7 +346,7 @@ impl EventLoop {
     }
 
     fn try_connect(&mut self, socket: Socket, address: &str) -> io::Result<()> {
-        let previous = self.resolver.chosen(address);
+        let previous = self.resolver.current_address(address);
         let chosen = if self.gateway.is_heartbeat(socket) {
             self.resolver.choose(address)?
         } else {
@@ -357,8 +357,8 @@ impl EventLoop {
             return Ok(());
         };
         if chosen != previous {
-            let is_unwatched = |entry: &Entry| matches!(&entry.peer, Peer::Node { address: its } if its == address);
-            for upstream in self.sockets_where(is_unwatched) {
+            let uses_old_address = |entry: &Entry| matches!(&entry.peer, Peer::Node { address: peer_address } if peer_address == address);
+            for upstream in self.sockets_where(uses_old_address) {
                 self.fail(
                     upstream,
                     &io::Error::other("its name now resolves to a different address"),
@@ -376,9 +376,9 @@ impl EventLoop {
     }
 
     fn add(&mut self, socket: Socket, connection: Connection, peer: Peer) -> io::Result<()> {
-        let both = Interest::READABLE | Interest::WRITABLE;
+        let interests = Interest::READABLE | Interest::WRITABLE;
         let source = &mut SourceFd(&connection.stream().as_raw_fd());
-        self.poll.registry().register(source, Token(socket.0 as usize), both)?;
+        self.poll.registry().register(source, Token(socket.0 as usize), interests)?;
         let check_at_tick = self.tick + CHECK_TICKS;
         self.entries.insert(socket, Entry { connection, peer, is_queued: false, check_at_tick });
         Ok(())
@@ -405,14 +405,14 @@ impl EventLoop {
                 (Peer::Closed { at_tick }, Ok(Some(_))) => {
                     entry.check_at_tick = (self.tick + QUIET_TICKS).min(at_tick + CLOSED_TICKS_MAX);
                 }
-                (_, Ok(None)) => self.gateway.ended(self.now_us, socket),
+                (_, Ok(None)) => self.gateway.on_eof(self.now_us, socket),
                 (_, Ok(Some([]))) => {}
                 (_, Ok(Some(bytes))) => {
                     self.new_upstreams.forget(socket);
                     if self.gateway.is_heartbeat(socket) && entry.connection.has_retransmitted() {
-                        self.gateway.retransmitted(socket);
+                        self.gateway.on_retransmission(socket);
                     }
-                    self.gateway.received(self.now_us, socket, bytes);
+                    self.gateway.on_received(self.now_us, socket, bytes);
                 }
             }
         }
@@ -425,7 +425,7 @@ impl EventLoop {
         let unsent = self.gateway.unsent(socket);
         if entry.connection.can_write(unsent) {
             match entry.connection.write(unsent) {
-                Ok(count) => self.gateway.sent(socket, count),
+                Ok(count) => self.gateway.on_sent(socket, count),
                 // Ignore the error, because the node's last frames may explain why it closed the
                 // connection. Subsequent reads return those frames and then EOF.
                 Err(_) if matches!(entry.peer, Peer::Node { .. }) => {}
@@ -447,7 +447,7 @@ impl EventLoop {
                 Output::Write(socket) => self.write(socket),
                 Output::Read(socket) => self.enqueue(socket),
                 Output::Close(socket) => self.close(socket),
-                Output::Event(event) => self.report.note(event),
+                Output::Event(event) => self.report.record_event(event),
             }
         }
     }
@@ -457,7 +457,7 @@ impl EventLoop {
             self.report.connection_failed(address, self.gateway.is_heartbeat(socket), error);
         }
         self.remove(socket);
-        self.gateway.failed(self.now_us, socket, &certificate::explain_io(error));
+        self.gateway.on_error(self.now_us, socket, &certificate::explain_io(error));
     }
 
     fn close(&mut self, socket: Socket) {

@@ -114,7 +114,7 @@ impl Report {
         }
     }
 
-    pub(crate) fn note(&mut self, event: Event) {
+    pub(crate) fn record_event(&mut self, event: Event) {
         match event {
             Event::NodeChanged { address, condition } => self.log_node(&address, condition),
             Event::PathChanged { address, is_lossy: true } => warn!(

@@ -23,7 +23,7 @@ pub(crate) struct Resolver {
 struct Name {
     /// The result of the last successful lookup. It stays in use while DNS is failing.
     found: Vec<SocketAddr>,
-    chosen: Option<SocketAddr>,
+    current_address: Option<SocketAddr>,
     last_error: Option<io::Error>,
     lookup: Option<JoinHandle<io::Result<Vec<SocketAddr>>>>,
     looked_up_at: Option<Instant>,
@@ -48,16 +48,16 @@ impl Resolver {
             Ok(literal) => name.found = vec![literal],
             Err(_) => name.refresh(route),
         }
-        let later = name.found.iter().filter(|found| Some(**found) > name.chosen).min();
-        name.chosen = later.or(name.found.iter().min()).copied();
-        match (name.chosen, &name.last_error) {
+        let later = name.found.iter().filter(|found| Some(**found) > name.current_address).min();
+        name.current_address = later.or(name.found.iter().min()).copied();
+        match (name.current_address, &name.last_error) {
             (None, Some(error)) => Err(io::Error::other(error.to_string())),
             (chosen, _) => Ok(chosen),
         }
     }
 
-    pub(crate) fn chosen(&self, address: &str) -> Option<SocketAddr> {
-        self.names.get(address)?.chosen
+    pub(crate) fn current_address(&self, address: &str) -> Option<SocketAddr> {
+        self.names.get(address)?.current_address
     }
 
     pub(crate) fn retain(&mut self, is_in_use: impl Fn(&str) -> bool) {
@@ -99,7 +99,7 @@ mod tests {
             Resolver::new(Some([("10.0.0.1:1".to_owned(), "127.0.0.1:1".to_owned())].into()));
         assert_eq!(names.choose("10.0.0.1:1").unwrap(), "127.0.0.1:1".parse().ok());
         assert!(names.choose("10.0.0.2:1").is_err());
-        assert_eq!(names.chosen("10.0.0.2:1"), None);
+        assert_eq!(names.current_address("10.0.0.2:1"), None);
     }
 
     #[test]
@@ -110,7 +110,7 @@ mod tests {
         let mut names = Resolver { names: [("db".to_owned(), name)].into(), routes: None };
         for index in [2, 1, 0, 2] {
             assert_eq!(names.choose("db").unwrap(), Some(found[index]));
-            assert_eq!(names.chosen("db"), Some(found[index]));
+            assert_eq!(names.current_address("db"), Some(found[index]));
             while names.names["db"].lookup.as_ref().is_some_and(|lookup| !lookup.is_finished()) {
                 thread::yield_now();
             }

@@ -32,7 +32,7 @@ pub(crate) struct Active {
     pub(crate) needs_seal: bool,
     /// The offset that the last seal declared durable. `None` once [`Active::duplicate_seal`] has
     /// written a copy of that seal, or another record group has been added.
-    unechoed: Option<u64>,
+    seal_to_duplicate: Option<u64>,
 }
 
 /// Space reserved at the end of a segment for four small control records: one trim record (which
@@ -55,12 +55,12 @@ impl Active {
         room: u64,
     ) -> Result<Active> {
         let end = SEGMENT_HEADER_BYTES + group_bytes(checkpoint.len() as u64);
-        let taken = pool.take(end + room + TAIL_ROOM_BYTES, purpose)?;
+        let spare_file = pool.take(end + room + TAIL_ROOM_BYTES, purpose)?;
         let disk = pool.disk.clone();
         let header = SegmentHeader {
             number: previous.map_or(1, |previous| previous.header.number + 1),
             salt: disk.random_u64(),
-            file_bytes: taken.file_bytes,
+            file_bytes: spare_file.file_bytes,
             previous_end: previous.map_or(0, |previous| previous.end),
             first,
             owner: disk.owner(),
@@ -72,11 +72,12 @@ impl Active {
         });
         assert_eq!(bytes.len() as u64, end, "the checkpoint group does not have the expected size");
 
-        let (spare, name) = (file_name(SPARE, taken.number), file_name(SEGMENT, header.number));
+        let (spare, name) =
+            (file_name(SPARE, spare_file.number), file_name(SEGMENT, header.number));
         let file = disk.open(&spare).map_err(disk.spare_error("open", &spare))?;
         if let Err(error) = write(&*disk, (&spare, &*file), 0, &bytes) {
             if error.is_full() {
-                pool.put_back(taken)?;
+                pool.put_back(spare_file)?;
             }
             return Err(error);
         }
@@ -111,7 +112,7 @@ impl Active {
             buffer,
             synced,
             needs_seal,
-            unechoed: None,
+            seal_to_duplicate: None,
         })
     }
 
@@ -158,7 +159,7 @@ impl Active {
         let location = self.segment.header.location(self.end());
         frame::encode(&mut self.buffer, location, self.synced, (kind, record_count), put_body);
         self.needs_seal = kind != Kind::Seal;
-        self.unechoed = (kind == Kind::Seal).then_some(self.synced);
+        self.seal_to_duplicate = (kind == Kind::Seal).then_some(self.synced);
     }
 
     /// Writes a copy of the last seal (the record that marks earlier data as durable) to the next
@@ -167,7 +168,7 @@ impl Active {
     pub(crate) fn duplicate_seal(&mut self, disk: &dyn Disk) -> Result<bool> {
         let offset = (self.end() + 1).next_multiple_of(SECTOR_BYTES);
         let fits = offset + GROUP_HEADER_BYTES <= self.segment.header.file_bytes;
-        let Some(synced) = self.unechoed.take().filter(|_| fits) else { return Ok(false) };
+        let Some(synced) = self.seal_to_duplicate.take().filter(|_| fits) else { return Ok(false) };
         let mut bytes = Vec::new();
         frame::encode(
             &mut bytes,

@@ -125,17 +125,17 @@ pub trait DiskFile: Send {
 impl dyn Disk + '_ {
     /// Returns a closure that wraps an I/O error with the failed operation and the path of the file
     /// `name`. An empty name refers to the directory.
-    pub(crate) fn error(&self, doing: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
-        move |source| Error::io(doing, &self.path(name))(source)
+    pub(crate) fn error(&self, action: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
+        move |source| Error::io(action, &self.path(name))(source)
     }
 
     /// Like `error`, but for operations on a spare file, which holds no records. If that file or
     /// the directory was deleted, no data is lost but the journal cannot grow, so "not found" maps
     /// to [`Error::Full`].
-    pub(crate) fn spare_error(&self, doing: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
+    pub(crate) fn spare_error(&self, action: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
         move |source| match source.kind() {
-            io::ErrorKind::NotFound => self.full(doing, name, 0),
-            _ => self.error(doing, name)(source),
+            io::ErrorKind::NotFound => self.full(action, name, 0),
+            _ => self.error(action, name)(source),
         }
     }
 
@@ -145,17 +145,17 @@ impl dyn Disk + '_ {
     pub(crate) fn write(&self, file: (&str, &dyn DiskFile), at: u64, bytes: &[u8]) -> Result<()> {
         let (name, file) = file;
         file.write_at(at, bytes).map_err(|source| {
-            let doing = format!("write {} bytes at byte {at} of", bytes.len());
+            let action = format!("write {} bytes at byte {at} of", bytes.len());
             match is_full(&source) {
-                true => self.full(&doing, name, bytes.len() as u64),
-                false => self.error(&doing, name)(source),
+                true => self.full(&action, name, bytes.len() as u64),
+                false => self.error(&action, name)(source),
             }
         })
     }
 
-    pub(crate) fn full(&self, doing: &str, name: &str, needed_bytes: u64) -> Error {
-        let doing = format!("{doing} {}", self.path(name).display());
-        Error::Full { doing, needed_bytes, free_bytes: self.free_bytes().unwrap_or(0) }
+    pub(crate) fn full(&self, action: &str, name: &str, needed_bytes: u64) -> Error {
+        let action = format!("{action} {}", self.path(name).display());
+        Error::Full { doing: action, needed_bytes, free_bytes: self.free_bytes().unwrap_or(0) }
     }
 }
 

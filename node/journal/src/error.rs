@@ -54,8 +54,8 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn io(doing: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-        move |source| Error::Io { doing: doing.to_owned(), path: path.to_owned(), source }
+    pub(crate) fn io(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+        move |source| Error::Io { doing: action.to_owned(), path: path.to_owned(), source }
     }
 
     /// True if durable data was altered, is missing, or is on an unreadable sector.

@@ -55,10 +55,10 @@ impl Index {
         let SegmentIndex { labels, spans, .. } =
             self.segments.back_mut().expect("a segment was just added");
         *labels = label.min(*labels.start())..=label.max(*labels.end());
-        let takes_group = |span: &&mut Span| {
+        let can_hold_group = |span: &&mut Span| {
             span.offsets.end == group.end || group.end - span.offsets.start <= SPAN_BYTES
         };
-        let Some(span) = spans.last_mut().filter(takes_group) else {
+        let Some(span) = spans.last_mut().filter(can_hold_group) else {
             return spans.push(Span { offsets: group, runs: vec![label..=label] });
         };
         span.offsets.end = group.end;

@@ -95,7 +95,7 @@ const FLUSH_BYTES: u64 = 1 << 20;
 /// The maximum number of segment files that a trim recycles or deletes immediately. Each later
 /// append handles one more. Deleting hundreds of files at once would delay the next fsync by
 /// seconds.
-const RECYCLED_AT_ONCE: usize = 8;
+const RECYCLE_BATCH_MAX: usize = 8;
 
 impl Journal {
     /// Creates a journal whose first segment starts with `checkpoint`. Fails if a journal with
@@ -104,18 +104,18 @@ impl Journal {
         match replay::scan(&*disk, &mut Strict(&mut |_| Ok(()))) {
             Err(Error::NotCreated { .. }) => {}
             Err(error) => return Err(error),
-            Ok(found) => {
-                let number = found.newest().header.number;
+            Ok(scan) => {
+                let number = scan.newest().header.number;
                 let file = file_name(SEGMENT, number);
-                if found.summary.records > 0 || number > 1 {
+                if scan.summary.records > 0 || number > 1 {
                     return Err(Error::AlreadyCreated { directory: disk.path(""), file });
                 }
                 disk.remove(&file).map_err(disk.error("remove", &file))?;
             }
         }
         let mut pool = Pool::open(Arc::clone(&disk), options)?;
-        pool.add_missing()?;
-        pool.fill(options.segment_bytes)?;
+        pool.add_missing_spare()?;
+        pool.zero_fill(options.segment_bytes)?;
         Active::create(&mut pool, Purpose::Ordinary, None, 1, checkpoint, 0)?;
         Ok(Journal::open(disk, options, &mut |_| Ok(()))?.0)
     }
@@ -137,16 +137,16 @@ impl Journal {
         options: Options,
         replayer: &mut dyn Replayer,
     ) -> Result<(Journal, ReplaySummary)> {
-        let found = replay::scan(&*disk, replayer)?;
-        let file = found.repair(&*disk)?;
-        let reader = Reader::new(Arc::clone(&disk), found.index);
+        let scan = replay::scan(&*disk, replayer)?;
+        let file = scan.repair(&*disk)?;
+        let reader = Reader::new(Arc::clone(&disk), scan.index);
         let mut pool = Pool::open(disk, options)?;
-        for number in found.leftovers {
+        for number in scan.leftovers {
             pool.recycle(&file_name(SEGMENT, number))?;
         }
-        let mut closed = VecDeque::from(found.segments);
+        let mut closed = VecDeque::from(scan.segments);
         let newest = closed.pop_back().expect("a journal has at least one segment");
-        let needs_seal = found.tail.claimed < found.tail.data_end;
+        let needs_seal = scan.tail.durable_end < scan.tail.data_end;
         let active = Active::resume(&*pool.disk, newest, file, needs_seal)?;
         let mut journal = Journal {
             pool,
@@ -163,7 +163,7 @@ impl Journal {
         };
         journal.fill_holes()?;
         ignore_disk_full(journal.seal())?;
-        Ok((journal, found.summary))
+        Ok((journal, scan.summary))
     }
 
     pub fn reader(&self) -> Reader {
@@ -176,26 +176,26 @@ impl Journal {
     /// After [`Error::Full`] or [`Error::TooLarge`], nothing was appended and the journal remains
     /// usable. After any other error, all later calls fail.
     pub fn append(&mut self, group: Group<'_>) -> Result<()> {
-        self.guarded(|journal| journal.append_for(group, Purpose::Ordinary))
+        self.run_unless_poisoned(|journal| journal.append_for(group, Purpose::Ordinary))
     }
 
     /// Like [`Journal::append`], but may use the reserve: disk space set aside for records that
     /// must be written even when the disk is full.
     pub fn append_reserved(&mut self, group: Group<'_>) -> Result<()> {
-        self.guarded(|journal| journal.append_for(group, Purpose::MustWrite))
+        self.run_unless_poisoned(|journal| journal.append_for(group, Purpose::MustWrite))
     }
 
     /// Makes all appended records durable. After [`Error::Full`], the records stay buffered for the
     /// next call. After any other error, all later calls fail.
     pub fn sync(&mut self) -> Result<()> {
-        self.guarded(Journal::sync_active)
+        self.run_unless_poisoned(Journal::sync_active)
     }
 
     /// Fsyncs the journal and writes a seal: a control record stating that everything before it is
     /// durable. Without it, replay cannot detect corruption in the last records. Call this when the
     /// node is idle. Returns whether a seal was written.
     pub fn seal(&mut self) -> Result<bool> {
-        self.guarded(|journal| {
+        self.run_unless_poisoned(|journal| {
             journal.sync_active()?;
             let active = &journal.active;
             if !active.needs_seal || !active.has_room_for_control_record(GROUP_HEADER_BYTES) {
@@ -210,21 +210,21 @@ impl Journal {
     /// Writes a copy of the last seal (see [`Journal::seal`]) to another sector, unless records
     /// have been appended since. Without the copy, losing a single sector could destroy both the
     /// last records and the evidence that they were durable. Returns whether anything was written.
-    pub fn echo_seal(&mut self) -> Result<bool> {
-        self.guarded(|journal| journal.active.duplicate_seal(&*journal.pool.disk))
+    pub fn duplicate_seal(&mut self) -> Result<bool> {
+        self.run_unless_poisoned(|journal| journal.active.duplicate_seal(&*journal.pool.disk))
     }
 
     /// Removes the oldest segments whose labels are all below `below_label`, but never the active
     /// segment. Returns the number of segments removed.
     pub fn trim(&mut self, below_label: u64) -> Result<u64> {
-        self.guarded(|journal| journal.trim_below(below_label))
+        self.run_unless_poisoned(|journal| journal.trim_below(below_label))
     }
 
     /// Performs one step of background maintenance: recycles a trimmed file, creates a missing
     /// spare file, or writes up to `budget_bytes` of zeroes to a new one. Call this when the node
     /// is idle. Returns false if there was nothing to do.
     pub fn prepare(&mut self, budget_bytes: u64) -> Result<bool> {
-        self.guarded(|journal| {
+        self.run_unless_poisoned(|journal| {
             if journal.inspect_active() == Condition::DirectoryLost {
                 return Ok(false);
             }
@@ -232,8 +232,8 @@ impl Journal {
             let has_recycled = journal.recycle(1)?;
             let pool = &mut journal.pool;
             Ok(has_recycled
-                || ignore_disk_full(pool.add_missing())?
-                || ignore_disk_full(pool.fill(budget_bytes))?)
+                || ignore_disk_full(pool.add_missing_spare())?
+                || ignore_disk_full(pool.zero_fill(budget_bytes))?)
         })
     }
 
@@ -243,7 +243,7 @@ impl Journal {
     pub fn can_grow(&self) -> bool {
         self.condition != Condition::DirectoryLost
             && !self.has_holes
-            && self.room_above(3, self.pool.ordinary_bytes()) > 0
+            && self.room_above_margin(3, self.pool.ordinary_bytes()) > 0
     }
 
     /// Returns true if the active segment or the reserve is sparse and the disk has no space to
@@ -272,8 +272,8 @@ impl Journal {
         // would block all later ones, even deletions.
         let spare_bytes = if self.is_in_reserve { ordinary_bytes } else { ordinary_bytes.max(0) };
         Headroom {
-            urgent_bytes: self.room_above(1, spare_bytes),
-            deferrable_bytes: self.room_above(2, spare_bytes),
+            urgent_bytes: self.room_above_margin(1, spare_bytes),
+            deferrable_bytes: self.room_above_margin(2, spare_bytes),
         }
     }
 
@@ -281,7 +281,7 @@ impl Journal {
     /// `spare_bytes`, minus a margin for more urgent records. The margin is `quarters`
     /// quarter-segments, each capped at 16 MiB. | | If nothing is left, the result depends on the
     /// disk: `u64::MAX` if it has space for new files, otherwise 0.
-    fn room_above(&self, quarters: i64, spare_bytes: i64) -> u64 {
+    fn room_above_margin(&self, quarters: i64, spare_bytes: i64) -> u64 {
         let quarter = (self.pool.options.segment_bytes / 4).min(16 << 20) as i64;
         let active = self.active.free_bytes() as i64;
         let room = active + spare_bytes - quarters * quarter;
@@ -306,7 +306,10 @@ impl Journal {
 
     /// Runs `work`, unless an earlier error poisoned the journal by leaving the contents of the
     /// disk unknown.
-    fn guarded<T>(&mut self, work: impl FnOnce(&mut Journal) -> Result<T>) -> Result<T> {
+    fn run_unless_poisoned<T>(
+        &mut self,
+        work: impl FnOnce(&mut Journal) -> Result<T>,
+    ) -> Result<T> {
         if let Some(cause) = &self.poison {
             return Err(Error::Poisoned { cause: cause.clone() });
         }
@@ -348,7 +351,7 @@ impl Journal {
         }
         // Replenish the spare files here too, because a busy node may never be idle.
         if self.active.free_bytes() < self.pool.options.segment_bytes / 2 {
-            ignore_disk_full(self.pool.add_missing())?;
+            ignore_disk_full(self.pool.add_missing_spare())?;
         }
         Ok(())
     }
@@ -426,7 +429,7 @@ impl Journal {
         // The journal will roughly double in size before the next trim, so let the pool keep one
         // spare file per remaining segment.
         self.pool.expect_segments(self.closed.len());
-        self.recycle(RECYCLED_AT_ONCE)?;
+        self.recycle(RECYCLE_BATCH_MAX)?;
         Ok(count as u64)
     }
 

@@ -42,7 +42,7 @@
 //!
 //! Known limitation: nothing on disk records that the newest groups were fsynced. If the disk loses
 //! exactly those groups, replay mistakes this for a torn write and reports no error.
-//! [`Journal::seal`] and [`Journal::echo_seal`] reduce this risk, so call them when idle.
+//! [`Journal::seal`] and [`Journal::duplicate_seal`] reduce this risk, so call them when idle.
 
 #![forbid(unsafe_code)]
 

@@ -113,7 +113,7 @@ impl Pool {
                 && pool.file_bytes(&name)? == options.segment_bytes
                 && pool.ready.len() < pool.kept_max
             {
-                pool.add_filled(number);
+                pool.add_filled_spare(number);
             } else {
                 pool.remove(&name)?;
             }
@@ -137,10 +137,10 @@ impl Pool {
     /// replaced immediately.
     pub(crate) fn disk_has_room(&self) -> Result<bool> {
         let missing = (self.reserve + 1).saturating_sub(self.ready.len()).max(1) as u64;
-        self.has_free(missing * self.options.segment_bytes)
+        self.has_free_space(missing * self.options.segment_bytes)
     }
 
-    fn has_free(&self, bytes: u64) -> Result<bool> {
+    fn has_free_space(&self, bytes: u64) -> Result<bool> {
         let free = self.disk.free_bytes().map_err(self.disk.error("read the free space of", ""))?;
         Ok(free >= bytes + self.options.keep_free_bytes)
     }
@@ -163,7 +163,7 @@ impl Pool {
     }
 
     /// Creates one spare file if more are needed. Returns false if there are enough.
-    pub(crate) fn add_missing(&mut self) -> Result<bool> {
+    pub(crate) fn add_missing_spare(&mut self) -> Result<bool> {
         let is_missing = self.ready.len() < self.reserve + READY_BEYOND_RESERVE;
         if is_missing {
             let spare = self.create(self.options.segment_bytes)?;
@@ -201,19 +201,19 @@ impl Pool {
         if bytes == 0 {
             return Ok(());
         }
-        if !self.has_free(bytes)? {
-            return Err(self.full(bytes));
+        if !self.has_free_space(bytes)? {
+            return Err(self.disk_full_error(bytes));
         }
         match file.fill_holes() {
             Ok(()) => file.sync_data().map_err(disk.error("fsync", name)),
-            Err(error) if is_full(&error) => Err(self.full(bytes)),
+            Err(error) if is_full(&error) => Err(self.disk_full_error(bytes)),
             Err(error) => Err(disk.error("reserve disk space for", name)(error)),
         }
     }
 
     /// Writes up to `budget_bytes` of zeroes to a new spare file. Returns false if no spare file
     /// needs zero-filling.
-    pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<bool> {
+    pub(crate) fn zero_fill(&mut self, budget_bytes: u64) -> Result<bool> {
         let Some(index) = self.ready.iter().position(|spare| spare.filled < spare.file_bytes)
         else {
             return Ok(false);
@@ -238,21 +238,21 @@ impl Pool {
 
     /// Creates a spare file of this size. If the disk is full, no partial file is left behind.
     fn create(&mut self, file_bytes: u64) -> Result<Spare> {
-        if !self.has_free(file_bytes)? {
-            return Err(self.full(file_bytes));
+        if !self.has_free_space(file_bytes)? {
+            return Err(self.disk_full_error(file_bytes));
         }
         let number = self.new_number();
         let name = file_name(FILLING, number);
         let file = match self.disk.create(&name) {
             Ok(file) => file,
-            Err(error) if is_full(&error) => return Err(self.full(file_bytes)),
+            Err(error) if is_full(&error) => return Err(self.disk_full_error(file_bytes)),
             Err(error) => return Err(self.disk.spare_error("create", &name)(error)),
         };
         match file.allocate(file_bytes) {
             Ok(()) => {}
             Err(error) if is_full(&error) => {
                 self.remove(&name)?;
-                return Err(self.full(file_bytes));
+                return Err(self.disk_full_error(file_bytes));
             }
             Err(error) => return Err(self.disk.error("reserve disk space for", &name)(error)),
         }
@@ -270,9 +270,11 @@ impl Pool {
             return self.create(needed_bytes.next_multiple_of(4096));
         }
         while !self.ready.is_empty() && self.discard_if_corrupt(0)? {}
-        let held_back = if purpose == Purpose::Ordinary { self.reserve } else { 0 };
-        while self.ready.len() <= held_back && (self.ready.is_empty() || !self.disk_has_room()?) {
-            self.add_missing()?;
+        let reserved_files = if purpose == Purpose::Ordinary { self.reserve } else { 0 };
+        while self.ready.len() <= reserved_files
+            && (self.ready.is_empty() || !self.disk_has_room()?)
+        {
+            self.add_missing_spare()?;
         }
         Ok(self.ready.remove(0))
     }
@@ -309,19 +311,19 @@ impl Pool {
         }
         let number = self.new_number();
         match self.fill_holes(name).and_then(|()| self.make_spare(name, number)) {
-            Ok(()) => self.add_filled(number),
+            Ok(()) => self.add_filled_spare(number),
             Err(error) if error.is_full() => self.remove(name)?,
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    fn add_filled(&mut self, number: u64) {
+    fn add_filled_spare(&mut self, number: u64) {
         let file_bytes = self.options.segment_bytes;
         self.ready.push(Spare { number, file_bytes, filled: file_bytes });
     }
 
-    fn full(&self, needed_bytes: u64) -> Error {
+    fn disk_full_error(&self, needed_bytes: u64) -> Error {
         self.disk.full("add a file to", "", needed_bytes + self.options.keep_free_bytes)
     }
 

@@ -104,7 +104,7 @@ pub(crate) struct Tail {
     /// Offset at which the last record group ends.
     end: u64,
     /// The highest offset that any record group header in the newest segment reports as durable.
-    pub(crate) claimed: u64,
+    pub(crate) durable_end: u64,
     /// End offset of the last record group that is not a seal. (A seal only confirms that earlier
     /// groups are durable.)
     pub(crate) data_end: u64,
@@ -155,7 +155,7 @@ pub(crate) fn read_span(
             return Err(reader.corrupt_group_error(offset));
         };
         let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
-            return Err(reader.corrupt(offset, MALFORMED));
+            return Err(reader.corruption_error(offset, MALFORMED));
         };
         for entry in entries {
             visit(entry).map_err(|source| Error::Rejected {
@@ -219,7 +219,7 @@ pub(crate) fn scan(disk: &dyn Disk, replayer: &mut dyn Replayer) -> Result<Scan>
     };
     let open = |number| match numbers.binary_search(&number) {
         Ok(_) => SegmentReader::open(disk, number),
-        Err(_) => Err(missing(disk, number, newest)),
+        Err(_) => Err(missing_segment_error(disk, number, newest)),
     };
     for number in scan.tail.first..newest {
         let replayed = open(number).and_then(|closed| {
@@ -247,7 +247,7 @@ pub(crate) fn scan(disk: &dyn Disk, replayer: &mut dyn Replayer) -> Result<Scan>
     Ok(scan)
 }
 
-fn missing(disk: &dyn Disk, number: u64, by: u64) -> Error {
+fn missing_segment_error(disk: &dyn Disk, number: u64, by: u64) -> Error {
     Error::Missing { file: disk.path(&file_name(SEGMENT, number)), by: file_name(SEGMENT, by) }
 }
 
@@ -297,7 +297,7 @@ impl Scan {
                 continue;
             };
             let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
-                return Err(reader.corrupt(offset, MALFORMED));
+                return Err(reader.corruption_error(offset, MALFORMED));
             };
             let rejected = |source| Error::Rejected { file: file.clone(), offset, source };
             for entry in entries {
@@ -334,7 +334,7 @@ impl Scan {
         for offset in &self.tail.stale {
             rule!(DiscardedGroupsAreErased, write(*offset, &[0; GROUP_HEADER_BYTES as usize])?);
         }
-        let mut offset = self.tail.claimed;
+        let mut offset = self.tail.durable_end;
         let mut chunk = vec![0; WINDOW_BYTES as usize];
         while rule!(UncertainEndIsRewritten, offset < newest.end) {
             let count = (newest.end - offset).min(WINDOW_BYTES);
@@ -352,41 +352,44 @@ impl Scan {
 
 fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
     let (end, first) = (SEGMENT_HEADER_BYTES, reader.header.first);
-    let mut tail = Tail { end, claimed: 0, data_end: 0, first, stale: Vec::new() };
+    let mut tail = Tail { end, durable_end: 0, data_end: 0, first, stale: Vec::new() };
     tail.follow_groups(disk, reader)?;
-    let mut later = reader.headers_from(tail.end)?;
+    let mut later_headers = reader.headers_from(tail.end)?;
     let mut last_corrupt_offset = None;
     loop {
         let corrupt_offset = tail.end;
-        let shows_sync = |(_, group): &(u64, GroupHeader)| {
+        let proves_durable = |(_, group): &(u64, GroupHeader)| {
             required!(TornWriteIsDiscarded, group.synced > corrupt_offset)
         };
         let is_checkpoint = corrupt_offset == SEGMENT_HEADER_BYTES;
-        if !is_checkpoint && !rule!(CorruptSyncedGroupIsError, later.iter().any(shows_sync)) {
+        if !is_checkpoint
+            && !rule!(CorruptSyncedGroupIsError, later_headers.iter().any(proves_durable))
+        {
             break;
         }
         last_corrupt_offset = Some(corrupt_offset);
-        let Some((next, _)) = later.iter().find(|(offset, _)| *offset > corrupt_offset) else {
+        let Some((next, _)) = later_headers.iter().find(|(offset, _)| *offset > corrupt_offset)
+        else {
             break;
         };
         tail.end = *next;
         tail.follow_groups(disk, reader)?;
-        later.retain(|(offset, _)| *offset >= tail.end);
+        later_headers.retain(|(offset, _)| *offset >= tail.end);
     }
     rule!(UnreadableEndIsError, reader.check_group_readable(tail.end)?);
     // `repair` erases the record group headers beyond the end of the journal. If they are the only
     // evidence that the corrupt group was durable, the next replay would mistake that group for a
     // torn write, so fail now.
     if let Some(corrupt_offset) = last_corrupt_offset
-        && rule!(CorruptionStaysKnown, tail.claimed <= corrupt_offset)
+        && rule!(CorruptionStaysKnown, tail.durable_end <= corrupt_offset)
     {
-        return Err(reader.corrupt(corrupt_offset, "the newest fsynced data is corrupt"));
+        return Err(reader.corruption_error(corrupt_offset, "the newest fsynced data is corrupt"));
     }
     // Do not erase seals (durability markers) beyond the end of the journal: they hold no records,
     // and the offset they declare durable is still correct. One of them may be the copy written by
-    // `echo_seal`.
-    later.retain(|(_, group)| required!(EchoOfSealStays, group.kind != Kind::Seal));
-    tail.stale = later.into_iter().map(|(offset, _)| offset).collect();
+    // `duplicate_seal`.
+    later_headers.retain(|(_, group)| required!(EchoOfSealStays, group.kind != Kind::Seal));
+    tail.stale = later_headers.into_iter().map(|(offset, _)| offset).collect();
     Ok(tail)
 }
 
@@ -395,23 +398,24 @@ impl Tail {
     fn follow_groups(&mut self, disk: &dyn Disk, reader: &mut SegmentReader) -> Result<()> {
         let header = reader.header;
         while let Some(group) = reader.group_at(self.end)? {
-            let opens = self.end == SEGMENT_HEADER_BYTES;
-            if opens != (group.kind == Kind::Checkpoint) {
-                return Err(reader.corrupt(self.end, "unexpected group type"));
+            let is_first_group = self.end == SEGMENT_HEADER_BYTES;
+            if is_first_group != (group.kind == Kind::Checkpoint) {
+                return Err(reader.corruption_error(self.end, "unexpected group type"));
             }
             if group.kind == Kind::Followed {
-                return Err(missing(disk, header.number + 1, header.number));
+                return Err(missing_segment_error(disk, header.number + 1, header.number));
             }
             if group.kind == Kind::Trim {
                 let body = reader.body(self.end, &group)?;
                 let first = body.try_into().map(u64::from_le_bytes).unwrap_or(0);
                 if first < self.first || first > header.number {
-                    return Err(reader.corrupt(self.end, "invalid trim record"));
+                    return Err(reader.corruption_error(self.end, "invalid trim record"));
                 }
                 self.first = first;
             }
             self.end += group.group_bytes();
-            self.claimed = if opens { self.end } else { self.claimed.max(group.synced) };
+            self.durable_end =
+                if is_first_group { self.end } else { self.durable_end.max(group.synced) };
             if group.kind != Kind::Seal {
                 self.data_end = self.end;
             }

@@ -39,7 +39,8 @@ impl SegmentReader {
     pub(crate) fn open(disk: &dyn Disk, number: u64) -> Result<SegmentReader> {
         let name = file_name(SEGMENT, number);
         let path = disk.path(&name);
-        let corrupt = |what: String| Error::Corrupt { file: path.clone(), offset: 0, what };
+        let corrupt =
+            |reason: String| Error::Corrupt { file: path.clone(), offset: 0, what: reason };
         let file = disk.open(&name).map_err(disk.error("read", &name))?;
         let file_bytes = file.len().map_err(disk.error("read", &name))?;
         if file_bytes < SEGMENT_HEADER_BYTES {
@@ -56,16 +57,18 @@ impl SegmentReader {
         if found != VERSION {
             return Err(Error::Version { file: path, found, known: VERSION });
         }
-        let SegmentHeader { number: own, first, file_bytes: was, .. } = header;
+        let SegmentHeader { number: header_number, first, file_bytes: expected_bytes, .. } = header;
         let other_owner = header.owner.filter(|it| disk.owner().is_some_and(|ours| ours != *it));
-        let what = if let Some(other) = rule!(SegmentBelongsToItsOwner, other_owner) {
+        let reason = if let Some(other) = rule!(SegmentBelongsToItsOwner, other_owner) {
             format!("its header names a different owner: {other}")
-        } else if own != number {
-            format!("the header belongs to segment {own}")
+        } else if header_number != number {
+            format!("the header belongs to segment {header_number}")
         } else if !(1..=number).contains(&first) {
             format!("the header lists {first} as the oldest segment, which is impossible")
-        } else if was != file_bytes {
-            format!("the file is {file_bytes} bytes long, but its header says {was} bytes")
+        } else if expected_bytes != file_bytes {
+            format!(
+                "the file is {file_bytes} bytes long, but its header says {expected_bytes} bytes"
+            )
         } else {
             return Ok(SegmentReader {
                 file,
@@ -77,7 +80,7 @@ impl SegmentReader {
                 unreadable: BTreeSet::new(),
             });
         };
-        Err(corrupt(what))
+        Err(corrupt(reason))
     }
 
     /// Returns the header of the record group at `offset`, or `None` if the header or the records
@@ -133,13 +136,13 @@ impl SegmentReader {
     pub(crate) fn bytes(&mut self, offset: u64, count: u64) -> Result<&[u8]> {
         let window_end = self.window_start + self.window.len() as u64;
         if offset < self.window_start || offset + count > window_end {
-            let wanted = count.max(self.window_bytes).min(self.header.file_bytes - offset);
-            self.window.resize(wanted as usize, 0);
+            let read_bytes = count.max(self.window_bytes).min(self.header.file_bytes - offset);
+            self.window.resize(read_bytes as usize, 0);
             self.window_start = offset;
             if let Err(source) = self.fill_window() {
                 self.window.clear();
-                let doing = format!("read {count} bytes at byte {offset} of");
-                return Err(Error::io(&doing, &self.path)(source));
+                let action = format!("read {count} bytes at byte {offset} of");
+                return Err(Error::io(&action, &self.path)(source));
             }
         }
         let start = (offset - self.window_start) as usize;
@@ -183,7 +186,7 @@ impl SegmentReader {
 
     pub(crate) fn check_readable(&self, offsets: Range<u64>) -> Result<()> {
         match self.first_unreadable(offsets) {
-            Some(offset) => Err(self.corrupt(offset, "the disk cannot read the sector")),
+            Some(offset) => Err(self.corruption_error(offset, "the disk cannot read the sector")),
             None => Ok(()),
         }
     }
@@ -197,12 +200,12 @@ impl SegmentReader {
     /// Returns the error for a record group that was fsynced but is now corrupt.
     pub(crate) fn corrupt_group_error(&mut self, offset: u64) -> Error {
         let unreadable = self.check_group_readable(offset).err();
-        unreadable.unwrap_or_else(|| self.corrupt(offset, "fsynced data is corrupt"))
+        unreadable.unwrap_or_else(|| self.corruption_error(offset, "fsynced data is corrupt"))
     }
 
-    pub(crate) fn corrupt(&self, offset: u64, what: &str) -> Error {
-        let what = format!("{what} at byte {offset}");
-        Error::Corrupt { file: self.path.clone(), offset, what }
+    pub(crate) fn corruption_error(&self, offset: u64, reason: &str) -> Error {
+        let reason = format!("{reason} at byte {offset}");
+        Error::Corrupt { file: self.path.clone(), offset, what: reason }
     }
 }
 

@@ -16,7 +16,7 @@ mod structs;
 pub(crate) use base::{as_bytes, describe};
 pub use redis::sha1_hex;
 pub use register::{INVALID_NAME, is_valid_name};
-pub(crate) use register::{Registered, begin_registration, end_registration};
+pub(crate) use register::{RegisteredFunctions, begin_registration, end_registration};
 
 use crate::vm::{Lua, Native, Table, Value};
 

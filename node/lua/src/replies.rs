@@ -33,7 +33,7 @@ pub(crate) fn error_table<'a>(lua: Lua<'a>, message: &[u8]) -> Value<'a> {
     text.extend(code);
     text.push(b' ');
     text.extend(rest);
-    lua.tagged("err", lua.string(text.as_slice()))
+    lua.tagged_table("err", lua.string(text.as_slice()))
 }
 
 /// Converts a command's reply to a Lua value. Returns `None` if it is not valid RESP.
@@ -45,9 +45,9 @@ pub(crate) fn decode<'a>(lua: Lua<'a>, input: &mut &[u8], depth: usize) -> Optio
         b'_' => Value::Nil,
         b'#' => Value::Boolean(line == b"t"),
         b':' => Value::Number(parse::<i64>(line)? as f64),
-        b',' => lua.tagged("double", Value::Number(parse(line)?)),
-        b'+' => lua.tagged("ok", lua.string(line)),
-        b'(' => lua.tagged("big_number", lua.string(line)),
+        b',' => lua.tagged_table("double", Value::Number(parse(line)?)),
+        b'+' => lua.tagged_table("ok", lua.string(line)),
+        b'(' => lua.tagged_table("big_number", lua.string(line)),
         b'-' => decode_error(lua, line),
         b'$' => lua.string(take_bulk(input, length(line)?)?),
         b'=' => {
@@ -55,7 +55,7 @@ pub(crate) fn decode<'a>(lua: Lua<'a>, input: &mut &[u8], depth: usize) -> Optio
             let table = lua.table(0);
             lua.set_field(table, "string", lua.string(bulk.get(4..)?));
             lua.set_field(table, "format", lua.string(bulk.get(..3)?));
-            lua.tagged("verbatim_string", Value::Table(table))
+            lua.tagged_table("verbatim_string", Value::Table(table))
         }
         b'*' => {
             let count = length(line)?;
@@ -76,7 +76,7 @@ pub(crate) fn decode<'a>(lua: Lua<'a>, input: &mut &[u8], depth: usize) -> Optio
                 };
                 lua.set(table, key, value);
             }
-            lua.tagged(if kind == b'%' { "map" } else { "set" }, Value::Table(table))
+            lua.tagged_table(if kind == b'%' { "map" } else { "set" }, Value::Table(table))
         }
         _ => return None,
     })

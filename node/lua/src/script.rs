@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use crate::flags::Flags;
 use crate::host::{Host, Protocol, Stop};
 use crate::images::{Images, ScriptId};
-use crate::library::Registered;
+use crate::library::RegisteredFunctions;
 use crate::vm::{Budget, Bytecode, Image, Lua, Machine, Session, Value};
 use crate::{library, replies};
 
@@ -239,7 +239,7 @@ impl Script {
         let Value::Table(functions) = loaded else {
             return lua.try_call(loaded, &[], describe_error);
         };
-        let function = Registered(functions).get(lua, input.name.as_bytes());
+        let function = RegisteredFunctions(functions).get(lua, input.name.as_bytes());
         let function = function.ok_or_else(|| lua.string(b"the library has no such function"))?;
         let arguments = [array(lua, input.keys), array(lua, input.arguments)];
         lua.try_call(function.callback, &arguments, describe_error)
@@ -254,7 +254,7 @@ impl Script {
     }
 
     /// Runs a library's body and returns the functions it registers.
-    fn register<'a>(&self, lua: Lua<'a>) -> Result<Registered<'a>, Value<'a>> {
+    fn register<'a>(&self, lua: Lua<'a>) -> Result<RegisteredFunctions<'a>, Value<'a>> {
         let body = lua.load_bytecode(&self.bytecode)?;
         let registered = library::begin_registration(lua, body);
         lua.try_call(body, &[], describe_error)?;

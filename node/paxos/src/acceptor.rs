@@ -167,14 +167,14 @@ impl Acceptor {
         if missing_bytes > 2 * limits.window_bytes as u64 {
             return PrepareReply::Behind;
         }
-        PrepareReply::Promise { raised: self.raise(ballot) }
+        PrepareReply::Promise { raised: self.raise_promise(ballot) }
     }
 
     /// Returns the entries at or above `from_slot`, for a Promise. They are split into chunks of
     /// about `limits.chunk_bytes`, each as (first slot, end, entries). The last chunk's end is
     /// `None`. `holds` lists the entries that the candidate already has, so their values are
     /// omitted.
-    pub(crate) fn report(
+    pub(crate) fn promise_chunks(
         &self,
         from_slot: Slot,
         holds: &[(Slot, Ballot)],
@@ -205,7 +205,7 @@ impl Acceptor {
     /// Returns the slot and ballot of each entry at or above `from_slot` that is not known to be
     /// chosen. A Prepare carries this list, so that acceptors can omit these values from their
     /// promises.
-    pub(crate) fn holds(&self, from_slot: Slot) -> Vec<(Slot, Ballot)> {
+    pub(crate) fn unchosen_slots_and_ballots(&self, from_slot: Slot) -> Vec<(Slot, Ballot)> {
         self.entries
             .range(from_slot..)
             .filter_map(|(&slot, entry)| match entry.accepted {
@@ -233,25 +233,25 @@ impl Acceptor {
                 if chosen != value {
                     return AcceptReply::OtherValueChosen(chosen.clone());
                 }
-                self.raise(ballot);
+                self.raise_promise(ballot);
                 return AcceptReply::AlreadyAccepted;
             }
-            Some(Entry { accepted: Accepted::Under(held), value: held_value })
+            Some(Entry { accepted: Accepted::Under(accepted_ballot), value: accepted_value })
                 if rule!(
                     PromiseIsNoAcceptance,
-                    *held == ballot,
+                    *accepted_ballot == ballot,
                     instead_of = self.promised == ballot
                 ) =>
             {
                 assert!(
-                    held_value == value,
+                    accepted_value == value,
                     "ballot {ballot} has two different values for slot {slot}"
                 );
                 return AcceptReply::AlreadyAccepted;
             }
             _ => {}
         }
-        rule!(AcceptAlsoPromises, self.raise(ballot));
+        rule!(AcceptAlsoPromises, self.raise_promise(ballot));
         let is_chosen = self.chosen_below.0 == ballot && slot < self.chosen_below.1;
         let accepted = if is_chosen { Accepted::Chosen } else { Accepted::Under(ballot) };
         self.insert(slot, Entry { accepted, value: value.clone() });
@@ -341,8 +341,9 @@ impl Acceptor {
     pub(crate) fn hash_state<H: Hasher>(&self, first_unchosen: Slot, hasher: &mut H) {
         (self.promised, &self.entries, self.first_kept).hash(hasher);
         let (ballot, below) = self.chosen_below;
-        let matters = ballot > self.promised || ballot == self.promised && below > first_unchosen;
-        matters.then_some(self.chosen_below).hash(hasher);
+        let is_relevant =
+            ballot > self.promised || ballot == self.promised && below > first_unchosen;
+        is_relevant.then_some(self.chosen_below).hash(hasher);
     }
 
     fn insert(&mut self, slot: Slot, entry: Entry) {
@@ -383,7 +384,7 @@ impl Acceptor {
 
     /// Promises `ballot` if it is higher than the current promise. Returns true if the promise
     /// changed.
-    pub(crate) fn raise(&mut self, ballot: Ballot) -> bool {
+    pub(crate) fn raise_promise(&mut self, ballot: Ballot) -> bool {
         let raised = required!(PromiseNeverGoesBack, ballot > self.promised);
         if raised {
             self.promised = ballot;

@@ -98,7 +98,7 @@ pub struct Member {
 impl Member {
     /// Returns this member's name and addresses, as (field label, value) pairs. No two voters may
     /// share any of these values.
-    fn labels(&self) -> [(&'static str, &str); 4] {
+    fn unique_fields(&self) -> [(&'static str, &str); 4] {
         [
             ("name", &self.name),
             ("peer address", &self.peer_address),
@@ -273,7 +273,7 @@ impl Configuration {
 
     /// Returns the configuration that results from applying `change`. Its `slot` field is set
     /// later, when the leader proposes it.
-    pub fn changed(&self, change: &Change) -> Result<Configuration, ChangeRejection> {
+    pub fn with_change(&self, change: &Change) -> Result<Configuration, ChangeRejection> {
         let mut next = self.clone();
         next.number += 1;
         match change {
@@ -356,7 +356,9 @@ impl Configuration {
     ) -> Result<(), ChangeRejection> {
         let others = self.members.iter().filter(|(id, _)| **id != node && Some(**id) != except);
         for (by, other) in others {
-            for ((what, own), (_, theirs)) in member.labels().into_iter().zip(other.labels()) {
+            for ((what, own), (_, theirs)) in
+                member.unique_fields().into_iter().zip(other.unique_fields())
+            {
                 if own == theirs && !own.is_empty() {
                     let (by, which) = (*by, own.to_owned());
                     return Err(ChangeRejection::AlreadyInUse { node, by, what, which });
@@ -432,7 +434,7 @@ mod tests {
             known.members.insert(NodeId(id), member);
         }
         let moves = |node, host| Change::Move { node: NodeId(node), to: addresses(host) };
-        let next = known.changed(&moves(1, "a")).expect("a new address");
+        let next = known.with_change(&moves(1, "a")).expect("a new address");
         let moved = &next.members[&NodeId(1)];
         assert_eq!(
             (next.number, &*moved.client_address, &*moved.peer_address),
@@ -442,11 +444,11 @@ mod tests {
         assert_eq!(next.members[&NodeId(2)], known.members[&NodeId(2)]);
 
         assert_eq!(
-            next.changed(&moves(1, "a")),
+            next.with_change(&moves(1, "a")),
             Err(ChangeRejection::AddressesUnchanged(NodeId(1)))
         );
-        assert_eq!(next.changed(&moves(3, "b")), Err(ChangeRejection::NotAMember(NodeId(3))));
-        let taken = next.changed(&moves(2, "a")).expect_err("the address of n1");
+        assert_eq!(next.with_change(&moves(3, "b")), Err(ChangeRejection::NotAMember(NodeId(3))));
+        let taken = next.with_change(&moves(2, "a")).expect_err("the address of n1");
         assert!(taken.to_string().starts_with("n2 and n1 would both have the peer address a:7380"));
     }
 }

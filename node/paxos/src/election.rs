@@ -37,7 +37,7 @@ pub use slowness::ResourceUsage;
 use slowness::Slowness;
 
 #[derive(Clone, Copy, Debug)]
-struct Followed {
+struct FollowedLeader {
     node: NodeId,
     ballot: Ballot,
     heard_us: u64,
@@ -102,7 +102,7 @@ pub(crate) struct Election {
     settings: Settings,
     pub(crate) health: Health,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
-    followed: Option<Followed>,
+    followed: Option<FollowedLeader>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) slowness: Slowness,
     backoff: Backoff,
@@ -203,7 +203,7 @@ impl Election {
         let interval_us = self.settings.timing.heartbeat_us;
         let pause_us = self.idle_delay_us(now_us);
         let next_us = self.heartbeats.next_us(interval_us + pause_us);
-        let Some(Followed { heard_us, .. }) = self.followed else { return next_us };
+        let Some(FollowedLeader { heard_us, .. }) = self.followed else { return next_us };
         let missed_us = heard_us + 2 * interval_us + pause_us;
         // A follower normally sends its heartbeat when the leader's heartbeat arrives, so it waits
         // slightly longer than its own interval.
@@ -226,7 +226,12 @@ impl Election {
             Some(ballot) => {
                 let can_choose = heartbeat.quorum_connected;
                 if self.followed.is_none_or(|followed| ballot >= followed.ballot) {
-                    self.follow(Followed { node: from, ballot, heard_us: now_us, can_choose });
+                    self.follow(FollowedLeader {
+                        node: from,
+                        ballot,
+                        heard_us: now_us,
+                        can_choose,
+                    });
                     self.heartbeats.align_with_leader(now_us, self.settings.timing.heartbeat_us);
                 }
             }
@@ -251,12 +256,12 @@ impl Election {
             Some(followed) if ballot == followed.ballot => followed.heard_us = now_us,
             _ => {
                 let node = ballot.node;
-                self.follow(Followed { node, ballot, heard_us: now_us, can_choose: true });
+                self.follow(FollowedLeader { node, ballot, heard_us: now_us, can_choose: true });
             }
         }
     }
 
-    fn follow(&mut self, leader: Followed) {
+    fn follow(&mut self, leader: FollowedLeader) {
         if self.is_new_leadership(leader.ballot) {
             rule!(ElectionsOfOthersCount, self.count_election(leader.heard_us));
         }
@@ -421,11 +426,11 @@ impl Election {
     pub(crate) fn working_leader(&self, now_us: u64) -> Option<NodeId> {
         let followed = self.followed?;
         let silent_us = now_us.saturating_sub(followed.heard_us);
-        let works = match self.settings.election {
+        let is_working = match self.settings.election {
             ElectionStrategy::Ballot => followed.can_choose && silent_us < self.silence_us(now_us),
             ElectionStrategy::HighestId => silent_us < 2 * self.settings.timing.heartbeat_us,
         };
-        works.then_some(followed.node)
+        is_working.then_some(followed.node)
     }
 
     pub(crate) fn leader_silence_us(&self, now_us: u64) -> u64 {
@@ -470,16 +475,16 @@ impl Election {
             return 0;
         }
         self.last_tick_us = now_us;
-        let forward = |at: u64| (at + pause_us).min(now_us);
+        let shift_past_pause = |at: u64| (at + pause_us).min(now_us);
         for peer in self.peers.values_mut() {
-            peer.received_us = peer.received_us.map(forward);
-            peer.echoed_us = peer.echoed_us.map(forward);
+            peer.received_us = peer.received_us.map(shift_past_pause);
+            peer.echoed_us = peer.echoed_us.map(shift_past_pause);
         }
         if let Some(followed) = &mut self.followed {
-            followed.heard_us = forward(followed.heard_us);
+            followed.heard_us = shift_past_pause(followed.heard_us);
         }
-        self.quorum_connected_us = forward(self.quorum_connected_us);
-        self.eligible_since_us = self.eligible_since_us.map(forward);
+        self.quorum_connected_us = shift_past_pause(self.quorum_connected_us);
+        self.eligible_since_us = self.eligible_since_us.map(shift_past_pause);
         pause_us
     }
 

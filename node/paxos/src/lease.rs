@@ -42,15 +42,15 @@ pub(crate) fn usable_us(length_us: u64, drift_percent: u32) -> u64 {
 /// has promised. A grant never ends earlier than announced, unless the leader releases it.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Granter {
-    granted: Option<Granted>,
+    granted: Option<ActiveGrant>,
     queue: VecDeque<(NodeId, Ballot, Message)>,
     queued_bytes: usize,
     /// True if this node wants to start an election as soon as its lease grant expires.
-    pub(crate) candidacy_waits: bool,
+    pub(crate) has_pending_candidacy: bool,
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
-struct Granted {
+struct ActiveGrant {
     ballot: Ballot,
     until_us: u64,
 }
@@ -60,13 +60,13 @@ impl Granter {
     /// `length_us` to the promised ballot just before restarting.
     pub(crate) fn after_start(promised: Ballot, length_us: u64, now_us: u64) -> Granter {
         let may_have_granted = promised != Ballot::ZERO && length_us > 0;
-        let granted = Granted { ballot: promised, until_us: now_us + length_us };
+        let granted = ActiveGrant { ballot: promised, until_us: now_us + length_us };
         let granted = rule!(GrantSurvivesRestart, may_have_granted.then_some(granted));
         Granter { granted, ..Granter::default() }
     }
 
     pub(crate) fn check_invariants(&self, promised: Ballot) {
-        if let Some(Granted { ballot, .. }) = self.granted {
+        if let Some(ActiveGrant { ballot, .. }) = self.granted {
             assert!(ballot <= promised, "{ballot} has a lease grant, above the promise {promised}");
         }
         let bytes: usize = self.queue.iter().map(|(_, _, message)| value_bytes(message)).sum();
@@ -89,8 +89,8 @@ impl Granter {
     /// because there is a working leader again.
     pub(crate) fn grant(&mut self, ballot: Ballot, until_us: u64) {
         let previous_us = self.granted.map_or(0, |granted| granted.until_us);
-        self.granted = Some(Granted { ballot, until_us: until_us.max(previous_us) });
-        self.candidacy_waits = false;
+        self.granted = Some(ActiveGrant { ballot, until_us: until_us.max(previous_us) });
+        self.has_pending_candidacy = false;
     }
 
     /// Ends the grant to `ballot`, because its leader has released it. A grant to a later ballot of
@@ -103,18 +103,19 @@ impl Granter {
     /// For the model checker: hashes the lease grant and its remaining time. `last` is the highest
     /// ballot in this model checker run, so a grant to `last` cannot block any other ballot.
     pub(crate) fn hash_at<H: Hasher>(&self, now_us: u64, last: Option<Ballot>, hasher: &mut H) {
-        let blocks = |granted: &Granted| granted.until_us > now_us && Some(granted.ballot) != last;
+        let blocks =
+            |granted: &ActiveGrant| granted.until_us > now_us && Some(granted.ballot) != last;
         let blocking = self.granted.filter(blocks);
         blocking.map(|granted| (granted.ballot, granted.until_us - now_us)).hash(hasher);
-        (&self.queue, self.candidacy_waits).hash(hasher);
+        (&self.queue, self.has_pending_candidacy).hash(hasher);
     }
 
     /// Queues a message until this node's lease grant expires. If the queue is full, the message is
     /// dropped, because the sender will resend it.
     pub(crate) fn queue(&mut self, from: NodeId, ballot: Ballot, message: Message, limits: Limits) {
         if matches!(message, Message::Prepare { .. }) {
-            self.queue.retain(|(node, _, held)| {
-                *node != from || !matches!(held, Message::Prepare { .. })
+            self.queue.retain(|(node, _, existing)| {
+                *node != from || !matches!(existing, Message::Prepare { .. })
             });
         }
         let bytes = value_bytes(&message);
@@ -135,7 +136,7 @@ impl Granter {
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
-        self.candidacy_waits || !self.queue.is_empty()
+        self.has_pending_candidacy || !self.queue.is_empty()
     }
 }
 
@@ -208,7 +209,7 @@ impl Holder {
         length_us: u64,
         configuration: &Configuration,
     ) {
-        let is_older = self.grants.get(&from).is_some_and(|held| sequence <= held.sequence);
+        let is_older = self.grants.get(&from).is_some_and(|existing| sequence <= existing.sequence);
         if is_older {
             return;
         }

@@ -23,8 +23,8 @@ impl Tally {
         self.0.binary_search(&node).is_ok()
     }
 
-    pub(crate) fn reached(&self, configuration: &Configuration) -> bool {
-        let counts = |node: &&NodeId| required!(OnlyVotersCount, configuration.is_voter(**node));
-        self.0.iter().filter(counts).count() >= configuration.quorum_size()
+    pub(crate) fn has_quorum(&self, configuration: &Configuration) -> bool {
+        let is_voter = |node: &&NodeId| required!(OnlyVotersCount, configuration.is_voter(**node));
+        self.0.iter().filter(is_voter).count() >= configuration.quorum_size()
     }
 }

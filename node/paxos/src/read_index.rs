@@ -110,7 +110,7 @@ impl ReadIndex {
         configuration: &Configuration,
     ) -> Option<Vec<(Requester, Slot)>> {
         let round = self.in_progress.as_ref()?;
-        if !required!(ReadNeedsQuorum, round.tally.reached(configuration)) {
+        if !required!(ReadNeedsQuorum, round.tally.has_quorum(configuration)) {
             return None;
         }
         self.in_progress = None;

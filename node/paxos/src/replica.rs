@@ -261,7 +261,7 @@ impl Replica {
             replica.end_ballot(Deposed::GaveUp);
             replica.begin_candidacy(None);
             replica.after_step();
-            replica.proposer.ballot().is_some() || replica.leases.granter.candidacy_waits
+            replica.proposer.ballot().is_some() || replica.leases.granter.has_pending_candidacy
         })
     }
 
@@ -316,7 +316,7 @@ impl Replica {
             if was_leader {
                 replica.report_leader();
                 replica.send_heartbeats();
-                for other in replica.others() {
+                for other in replica.other_members() {
                     replica.send(other, Message::Ping);
                 }
                 replica.run_election();

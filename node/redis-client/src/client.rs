@@ -131,7 +131,7 @@ impl Client {
             if pending.is_empty() {
                 break;
             }
-            pending = self.round(commands, &pending, &mut results).await;
+            pending = self.send_round(commands, &pending, &mut results).await;
         }
         let moved = || CommandResult::Rejected("MOVED".to_owned());
         results.into_iter().map(|result| result.unwrap_or_else(moved)).collect()
@@ -144,28 +144,30 @@ impl Client {
 
     /// Sends the `commands` at the indexes in `pending` to one node. Returns the indexes of those
     /// that the node redirected.
-    async fn round(
+    async fn send_round(
         &mut self,
         commands: &[Command],
         pending: &[usize],
         results: &mut [Option<CommandResult>],
     ) -> Vec<usize> {
-        let mut connection = match self.connected().await {
+        let mut connection = match self.take_connection().await {
             Ok(connection) => connection,
-            Err(word) => {
+            Err(error_code) => {
                 for &index in pending {
-                    results[index] = Some(CommandResult::Rejected(word.clone()));
+                    results[index] = Some(CommandResult::Rejected(error_code.clone()));
                 }
                 return Vec::new();
             }
         };
         let (mut redirected, mut moved_to, mut must_switch) = (Vec::new(), None, false);
         let pipeline = pending.iter().map(|index| &commands[*index]);
-        let mut lost = connection.send_all(pipeline).await.err().map(|lost| lost.word());
-        let mut kept = 0;
+        let mut lost = connection.send_all(pipeline).await.err().map(|lost| lost.code());
+        let mut retained_bytes = 0;
         for &index in pending {
             let reply = match lost {
-                None => connection.receive_more(&mut kept).await.map_err(|lost| lost.word()),
+                None => {
+                    connection.receive_more(&mut retained_bytes).await.map_err(|lost| lost.code())
+                }
                 Some(why) => Err(why),
             };
             match reply {
@@ -195,7 +197,7 @@ impl Client {
 
     /// Takes the open connection, or opens a new one. If that fails, the next call tries another
     /// node. The error is a one-word code, such as `AUTH`.
-    pub async fn connected(&mut self) -> Result<Connection, String> {
+    pub async fn take_connection(&mut self) -> Result<Connection, String> {
         match self.connection.take() {
             Some(connection) if connection.is_open() => return Ok(connection),
             // The node has closed the connection, so do not use it: a command sent on it would end
@@ -210,7 +212,8 @@ impl Client {
         opened
     }
 
-    /// Gives back a connection that was taken with [`Client::connected`], so that it can be reused.
+    /// Gives back a connection that was taken with [`Client::take_connection`], so that it can be
+    /// reused.
     pub fn put_back(&mut self, connection: Connection) {
         self.connection = Some(connection);
     }
@@ -221,18 +224,19 @@ impl Client {
     }
 
     async fn open(&self) -> Result<Connection, String> {
-        let word = |lost: ConnectionError| lost.word().to_owned();
+        let error_code = |lost: ConnectionError| lost.code().to_owned();
         let opened = self.target.connect(&self.address, self.target.timeout).await;
-        let mut connection = opened.map_err(word)?.with_replies_up_to(self.reply_bytes_max);
+        let mut connection = opened.map_err(error_code)?.with_replies_up_to(self.reply_bytes_max);
         if let Some((user, password)) = &self.target.credentials {
             let words: [&[u8]; 3] = [b"AUTH", user.as_bytes(), password.as_bytes()];
-            if connection.call(&words).await.map_err(word)?.error_code().is_some() {
+            if connection.call(&words).await.map_err(error_code)?.error_code().is_some() {
                 return Err("AUTH".to_owned());
             }
         }
         if self.database != 0 {
             let number = self.database.to_string();
-            let reply = connection.call(&[b"SELECT", number.as_bytes()]).await.map_err(word)?;
+            let reply =
+                connection.call(&[b"SELECT", number.as_bytes()]).await.map_err(error_code)?;
             if let Some(error) = error_code_of(&reply) {
                 return Err(error.to_owned());
             }
@@ -268,15 +272,15 @@ pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a Stri
 /// Returns true if the client should try another node after this error. A node without a quorum may
 /// return the same error forever (PITFALLS 39), and a node with too many clients closes the
 /// connection.
-pub fn should_switch_node(word: &str) -> bool {
-    matches!(word, "CLUSTERDOWN" | MAXCLIENTS)
+pub fn should_switch_node(error_code: &str) -> bool {
+    matches!(error_code, "CLUSTERDOWN" | MAXCLIENTS)
 }
 
 /// Returns true for transient errors, where a retry may succeed.
-pub fn is_transient(word: &str) -> bool {
+pub fn is_transient(error_code: &str) -> bool {
     const BY_STATE: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "OOM", "CONNECT"];
     const BY_ACCESS: [&str; 5] = [MAXCLIENTS, "NOAUTH", "WRONGPASS", "NOPERM", "AUTH"];
-    BY_STATE.contains(&word) || BY_ACCESS.contains(&word)
+    BY_STATE.contains(&error_code) || BY_ACCESS.contains(&error_code)
 }
 
 /// Our own code for the "too many clients" error, which the node sends as a plain `ERR` before it
@@ -296,6 +300,6 @@ pub fn error_code_of(reply: &Reply) -> Option<&str> {
 pub fn result_of(reply: Reply) -> CommandResult {
     match error_code_of(&reply) {
         None => CommandResult::Done(reply),
-        Some(word) => CommandResult::Rejected(word.to_owned()),
+        Some(error_code) => CommandResult::Rejected(error_code.to_owned()),
     }
 }

@@ -40,7 +40,7 @@ pub enum ConnectionError {
 
 impl ConnectionError {
     /// Returns a one-word code for this error, for use as a counter key.
-    pub fn word(&self) -> &'static str {
+    pub fn code(&self) -> &'static str {
         match self {
             ConnectionError::Connect { .. } => "CONNECT",
             ConnectionError::Handshake(_) => "TLS",
@@ -158,15 +158,16 @@ impl Connection {
 
     /// Returns the next reply. Replies arrive in command order.
     pub async fn receive(&mut self) -> Result<Reply, ConnectionError> {
-        let mut first_part: Option<Instant> = None;
+        let mut first_bytes_at: Option<Instant> = None;
         loop {
             if let Some(reply) = resp::take_at_most(&mut self.input, self.reply_bytes_max)? {
                 return Ok(reply);
             }
             if !self.input.is_empty() {
-                let waited = first_part.get_or_insert_with(Instant::now).elapsed();
-                let earned = Duration::from_secs(self.input.len() as u64 / BYTES_PER_SECOND_MIN);
-                if waited.saturating_sub(earned) > self.timeout {
+                let waited = first_bytes_at.get_or_insert_with(Instant::now).elapsed();
+                let time_allowance =
+                    Duration::from_secs(self.input.len() as u64 / BYTES_PER_SECOND_MIN);
+                if waited.saturating_sub(time_allowance) > self.timeout {
                     return Err(ConnectionError::Silent(self.timeout));
                 }
             }
@@ -176,15 +177,15 @@ impl Connection {
         }
     }
 
-    /// Returns the next reply in a pipeline, and adds its size to `kept`, the total bytes of
-    /// replies that the caller has retained. Fails if that total exceeds the memory limit.
+    /// Returns the next reply in a pipeline, and adds its size to `retained_bytes`, the total bytes
+    /// of replies that the caller has retained. Fails if that total exceeds the memory limit.
     pub(crate) async fn receive_more(
         &mut self,
-        kept: &mut usize,
+        retained_bytes: &mut usize,
     ) -> Result<Reply, ConnectionError> {
         let reply = self.receive().await?;
-        *kept += reply.memory_bytes();
-        if *kept > LONGEST_REPLIES_MAX * self.reply_bytes_max {
+        *retained_bytes += reply.memory_bytes();
+        if *retained_bytes > LONGEST_REPLIES_MAX * self.reply_bytes_max {
             return Err(resp::too_long().into());
         }
         Ok(reply)
@@ -203,9 +204,9 @@ impl Connection {
     pub async fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, ConnectionError> {
         self.send_all(commands).await?;
         let mut replies = Vec::with_capacity(commands.len());
-        let mut kept = 0;
+        let mut retained_bytes = 0;
         for _ in commands {
-            replies.push(self.receive_more(&mut kept).await?);
+            replies.push(self.receive_more(&mut retained_bytes).await?);
         }
         Ok(replies)
     }

@@ -110,10 +110,12 @@ struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     fn reply(&mut self, depth: usize) -> Parsed<Reply> {
         if depth > DEPTH_MAX {
-            return Err(garbled(format!("arrays nested deeper than {DEPTH_MAX}")));
+            return Err(invalid_reply(format!("arrays nested deeper than {DEPTH_MAX}")));
         }
         let line = self.line()?;
-        let Some((&kind, rest)) = line.split_first() else { return Err(garbled("an empty line")) };
+        let Some((&kind, rest)) = line.split_first() else {
+            return Err(invalid_reply("an empty line"));
+        };
         Ok(match kind {
             b'+' | b',' | b'(' => Reply::Simple(text(rest)),
             b'-' => Reply::Error(text(rest)),
@@ -123,7 +125,7 @@ impl<'a> Cursor<'a> {
             b'%' => self.array(length(rest)?.map(|pairs| 2 * pairs), depth)?,
             b'_' => Reply::Nil,
             b'#' => Reply::Integer(i64::from(rest == b"t")),
-            other => return Err(garbled(format!("type byte {:?}", char::from(other)))),
+            other => return Err(invalid_reply(format!("type byte {:?}", char::from(other)))),
         })
     }
 
@@ -134,7 +136,7 @@ impl<'a> Cursor<'a> {
         }
         let body = self.bytes.get(self.at..self.at + length + 2).ok_or(None)?;
         let Some(content) = body.strip_suffix(b"\r\n") else {
-            return Err(garbled(format!(
+            return Err(invalid_reply(format!(
                 "a bulk string of {length} bytes without a terminating CRLF"
             )));
         };
@@ -166,7 +168,7 @@ pub(crate) fn too_long() -> InvalidReply {
     InvalidReply("it needs too much memory".to_owned())
 }
 
-fn garbled(what: impl Into<String>) -> Option<InvalidReply> {
+fn invalid_reply(what: impl Into<String>) -> Option<InvalidReply> {
     Some(InvalidReply(what.into()))
 }
 
@@ -176,7 +178,7 @@ fn text(bytes: &[u8]) -> String {
 
 fn number(bytes: &[u8]) -> Parsed<i64> {
     let number = std::str::from_utf8(bytes).ok().and_then(|digits| digits.parse().ok());
-    number.ok_or_else(|| garbled(format!("expected a number, found {:?}", text(bytes))))
+    number.ok_or_else(|| invalid_reply(format!("expected a number, found {:?}", text(bytes))))
 }
 
 fn length(bytes: &[u8]) -> Parsed<Option<usize>> {
@@ -184,7 +186,7 @@ fn length(bytes: &[u8]) -> Parsed<Option<usize>> {
         -1 => Ok(None),
         length if length > LENGTH_MAX => Err(Some(too_long())),
         length @ 0.. => Ok(Some(length as usize)),
-        length => Err(garbled(format!("invalid length {length}"))),
+        length => Err(invalid_reply(format!("invalid length {length}"))),
     }
 }
 

@@ -6,8 +6,9 @@
 /// `None` if there is no number. Out-of-range values become infinity or zero.
 pub fn parse_start(text: &[u8]) -> Option<(f64, usize)> {
     let ([b'+' | b'-', unsigned @ ..] | unsigned) = text;
-    let (number, rest) =
-        hexadecimal(unsigned).or_else(|| decimal(unsigned)).or_else(|| named(unsigned))?;
+    let (number, rest) = parse_hexadecimal(unsigned)
+        .or_else(|| parse_decimal(unsigned))
+        .or_else(|| parse_inf_or_nan(unsigned))?;
     Some((if text[0] == b'-' { -number } else { number }, text.len() - rest.len()))
 }
 
@@ -29,7 +30,7 @@ fn strip_prefix_ignore_case<'a>(text: &'a [u8], word: &str) -> Option<&'a [u8]> 
     start.eq_ignore_ascii_case(word.as_bytes()).then_some(rest)
 }
 
-fn pieces<'a>(text: &'a [u8], radix: u32, marker: &str) -> Option<Pieces<'a>> {
+fn split_number<'a>(text: &'a [u8], radix: u32, marker: &str) -> Option<Pieces<'a>> {
     let (integer, rest) = split_digits(text, radix);
     let (fraction, rest) =
         strip_prefix_ignore_case(rest, ".").map_or((&[][..], rest), |it| split_digits(it, radix));
@@ -51,14 +52,14 @@ fn exponent(text: &[u8]) -> Option<(i64, &[u8])> {
     (!digits.is_empty()).then(|| (if text[0] == b'-' { -value } else { value }, rest))
 }
 
-fn decimal(text: &[u8]) -> Option<(f64, &[u8])> {
-    let Pieces { rest, .. } = pieces(text, 10, "e")?;
+fn parse_decimal(text: &[u8]) -> Option<(f64, &[u8])> {
+    let Pieces { rest, .. } = split_number(text, 10, "e")?;
     Some((str::from_utf8(&text[..text.len() - rest.len()]).ok()?.parse().ok()?, rest))
 }
 
-fn hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
+fn parse_hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
     let Pieces { integer, fraction, exponent, rest } =
-        pieces(strip_prefix_ignore_case(text, "0x")?, 16, "p")?;
+        split_number(strip_prefix_ignore_case(text, "0x")?, 16, "p")?;
     let mut mantissa = 0_u64;
     let mut power = exponent - 4 * fraction.len() as i64;
     for &digit in integer.iter().chain(fraction) {
@@ -72,11 +73,11 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
             power += 4;
         }
     }
-    Some((nearest(mantissa, power), rest))
+    Some((round_to_nearest(mantissa, power), rest))
 }
 
 /// Rounds `mantissa * 2^power` to the nearest float, with ties to even.
-fn nearest(mantissa: u64, power: i64) -> f64 {
+fn round_to_nearest(mantissa: u64, power: i64) -> f64 {
     const FRACTION_BITS: i64 = 52;
     /// The smallest positive float is 2 to this power.
     const POWER_MIN: i64 = -1074;
@@ -97,7 +98,7 @@ fn nearest(mantissa: u64, power: i64) -> f64 {
 }
 
 /// Parses `inf`, `infinity`, `nan` and `nan(name)`.
-fn named(text: &[u8]) -> Option<(f64, &[u8])> {
+fn parse_inf_or_nan(text: &[u8]) -> Option<(f64, &[u8])> {
     if let Some(rest) =
         strip_prefix_ignore_case(text, "infinity").or(strip_prefix_ignore_case(text, "inf"))
     {

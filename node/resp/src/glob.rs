@@ -26,9 +26,9 @@ pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, R
             }
             (_, []) => return Ok(pattern_rest.is_empty()),
             (_, [byte, tail @ ..]) => {
-                let (is_one, pattern) = match_element(pattern_rest, *byte);
+                let (is_match, pattern) = match_element(pattern_rest, *byte);
                 *steps = steps.saturating_sub(pattern_rest.len() - pattern.len());
-                is_one.then_some((pattern, tail))
+                is_match.then_some((pattern, tail))
             }
         };
         match (step, retry) {
@@ -48,7 +48,7 @@ fn match_element(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     match pattern {
         [] => (false, pattern),
         [b'?', tail @ ..] => (true, tail),
-        [b'[', tail @ ..] => class(tail, byte),
+        [b'[', tail @ ..] => match_class(tail, byte),
         [b'\\', escaped, tail @ ..] => (*escaped == byte, tail),
         [first, tail @ ..] => (*first == byte, tail),
     }
@@ -56,7 +56,7 @@ fn match_element(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
 
 /// Compares `byte` with a character class such as `[a-z]`. `pattern` starts after the `[`. If the
 /// `]` is missing, the class extends to the end of the pattern.
-fn class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
+fn match_class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     let (negated, mut rest) = match pattern {
         [b'^', tail @ ..] => (true, tail),
         tail => (false, tail),

@@ -10,7 +10,7 @@ pub fn split(line: &[u8], scratch: &mut Vec<u8>) -> Option<Vec<Range<usize>>> {
     let mut rest = line;
     while let Some(first) = rest.iter().position(|byte| !is_space(byte)) {
         let start = scratch.len();
-        rest = word(&rest[first..], scratch)?;
+        rest = parse_word(&rest[first..], scratch)?;
         words.push(start..scratch.len());
     }
     Some(words)
@@ -22,13 +22,13 @@ fn is_space(byte: &u8) -> bool {
 }
 
 /// Appends the first word of the line to `scratch`, and returns the text after this word.
-fn word<'a>(mut rest: &'a [u8], scratch: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn parse_word<'a>(mut rest: &'a [u8], scratch: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         match rest {
             [] | [b' ' | b'\n' | b'\r' | b'\t' | 0, ..] => {
                 return Some(rest.get(1..).unwrap_or(rest));
             }
-            [quote @ (b'"' | b'\''), tail @ ..] => return quoted(tail, *quote, scratch),
+            [quote @ (b'"' | b'\''), tail @ ..] => return parse_quoted(tail, *quote, scratch),
             [byte, tail @ ..] => {
                 scratch.push(*byte);
                 rest = tail;
@@ -38,7 +38,7 @@ fn word<'a>(mut rest: &'a [u8], scratch: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// Appends the text before the next `quote` to `scratch`, and returns the text after the quote.
-fn quoted<'a>(mut rest: &'a [u8], quote: u8, scratch: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn parse_quoted<'a>(mut rest: &'a [u8], quote: u8, scratch: &mut Vec<u8>) -> Option<&'a [u8]> {
     let has_escapes = quote == b'"';
     loop {
         let (byte, tail) = match rest {

@@ -33,14 +33,14 @@ static CHECKSUMS: [[u16; 256]; 8] = {
 /// Computes the CRC16, which is needed on every key access. The CRC16 crates process a short key
 /// one byte at a time, whereas this version lets the CPU do eight table lookups in parallel.
 fn checksum(bytes: &[u8]) -> u16 {
-    let of_group = |group: &[u8]| {
+    let group_checksum = |group: &[u8]| {
         let parts = group.iter().rev().zip(&CHECKSUMS);
         parts.fold(0, |sum, (byte, sums)| sum ^ sums[usize::from(*byte)])
     };
     let (first, groups) = bytes.as_rchunks();
-    let mut sum: u16 = of_group(first);
+    let mut sum: u16 = group_checksum(first);
     for group in groups {
-        sum = of_group(&(u64::from_be_bytes(*group) ^ (u64::from(sum) << 48)).to_be_bytes());
+        sum = group_checksum(&(u64::from_be_bytes(*group) ^ (u64::from(sum) << 48)).to_be_bytes());
     }
     sum
 }

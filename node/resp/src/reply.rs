@@ -83,7 +83,7 @@ impl Reply {
             Reply::Map(items) => out.map(items.len() / 2),
             Reply::Set(items) => out.set(items.len()),
             Reply::Verbatim(text) => out.verbatim(text),
-            Reply::Encoded(bytes) => out.encoded(bytes),
+            Reply::Encoded(bytes) => out.append_encoded(bytes),
         }
         if let Reply::Array(items) | Reply::Map(items) | Reply::Set(items) = self {
             for item in items {

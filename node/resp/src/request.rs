@@ -44,12 +44,12 @@ impl RequestLimits {
         LINE_BYTES_MAX.min(self.command_bytes_max)
     }
 
-    /// Returns the error for a request that exceeds a limit. The message is `early` if the client
-    /// has not authenticated yet, and `text` otherwise. `early` does not mention a setting, because
-    /// the pre-authentication limits are fixed.
-    fn limit_error(&self, early: String, text: String) -> ProtocolError {
-        let early = format!("{early} before AUTH");
-        invalid(if self.authenticated { text } else { early })
+    /// Returns the error for a request that exceeds a limit. The message is `pre_auth_text` if the
+    /// client has not authenticated yet, and `text` otherwise. `pre_auth_text` does not mention a
+    /// setting, because the pre-authentication limits are fixed.
+    fn limit_error(&self, pre_auth_text: String, text: String) -> ProtocolError {
+        let pre_auth_text = format!("{pre_auth_text} before AUTH");
+        invalid(if self.authenticated { text } else { pre_auth_text })
     }
 }
 
@@ -103,7 +103,7 @@ pub struct ParsedRequest<'a> {
 #[derive(Debug, Default)]
 pub struct RequestParser {
     /// Number of arguments that have not arrived yet. `None` before the array header.
-    missing: Option<usize>,
+    missing_argument_count: Option<usize>,
     position: usize,
     scanned: usize,
     /// Number of bytes still missing from the current argument, including its line ending. 0
@@ -151,7 +151,7 @@ impl RequestParser {
         buffer: &[u8],
         limits: &RequestLimits,
     ) -> Parsed<ParsedRequest<'a>> {
-        if self.missing.is_none() {
+        if self.missing_argument_count.is_none() {
             self.command.clear();
             match buffer.first() {
                 None => return Ok(None),
@@ -159,11 +159,11 @@ impl RequestParser {
                 Some(_) => return self.parse_inline(buffer, limits),
             }
             let Some(count) = self.multibulk_header(buffer, limits)? else { return Ok(None) };
-            self.missing = Some(count);
+            self.missing_argument_count = Some(count);
         }
-        while let Some(missing @ 1..) = self.missing {
+        while let Some(missing @ 1..) = self.missing_argument_count {
             let Some(()) = self.bulk(buffer, limits)? else { return Ok(None) };
-            self.missing = Some(missing - 1);
+            self.missing_argument_count = Some(missing - 1);
         }
         let consumed = self.position;
         self.reset();
@@ -197,9 +197,9 @@ impl RequestParser {
         // Check the type marker only after the whole line has arrived. Otherwise the error would
         // depend on how the network splits the line.
         if buffer[start] != b'$' {
-            let got = char::from(buffer[start]);
-            let got = if matches!(got, '\r' | '\n') { ' ' } else { got };
-            return Err(invalid(format!("expected '$', got '{got}'")));
+            let found = char::from(buffer[start]);
+            let found = if matches!(found, '\r' | '\n') { ' ' } else { found };
+            return Err(invalid(format!("expected '$', got '{found}'")));
         }
         let length = parse_i64(&buffer[number]).and_then(|length| length.try_into().ok());
         let length: usize = length.ok_or(invalid("invalid bulk length"))?;
@@ -299,7 +299,7 @@ impl RequestParser {
     }
 
     fn reset(&mut self) {
-        self.missing = None;
+        self.missing_argument_count = None;
         self.released_bytes = 0;
         (self.position, self.scanned) = (0, 0);
     }

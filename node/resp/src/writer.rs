@@ -67,20 +67,20 @@ impl ReplyWriter {
 
     /// Returns the error code (first word), such as `ERR` or `OOM`, if the reply is an error.
     pub fn error_code(&self) -> Option<&str> {
-        let text = self.beginning().strip_prefix(b"-")?;
+        let text = self.first_buffer().strip_prefix(b"-")?;
         str::from_utf8(text.split(|byte| b" \r".contains(byte)).next()?).ok().or(Some("ERR"))
     }
 
     /// Whether the reply is a non-null array.
     pub fn is_array(&self) -> bool {
-        matches!(self.beginning(), [b'*', b'0'..=b'9', ..])
+        matches!(self.first_buffer(), [b'*', b'0'..=b'9', ..])
     }
 
     pub fn is_null(&self) -> bool {
-        matches!(self.beginning(), [b'_', ..] | [b'*' | b'$', b'-', ..])
+        matches!(self.first_buffer(), [b'_', ..] | [b'*' | b'$', b'-', ..])
     }
 
-    fn beginning(&self) -> &[u8] {
+    fn first_buffer(&self) -> &[u8] {
         self.full.first().unwrap_or(&self.last)
     }
 
@@ -90,7 +90,7 @@ impl ReplyWriter {
     }
 
     /// Concatenates the buffers and returns the reply.
-    pub fn in_one_piece(&mut self) -> &[u8] {
+    pub fn make_contiguous(&mut self) -> &[u8] {
         if !self.full.is_empty() {
             self.close_piece();
             self.last.reserve_exact(self.full_bytes);
@@ -262,7 +262,7 @@ impl ReplyWriter {
     }
 
     /// Appends a reply that is already encoded in this writer's RESP version.
-    pub fn encoded(&mut self, reply: &[u8]) {
+    pub fn append_encoded(&mut self, reply: &[u8]) {
         self.put(reply);
     }
 

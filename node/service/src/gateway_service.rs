@@ -95,21 +95,22 @@ fn open_socket(
 impl GatewayService {
     pub(crate) async fn start(
         settings: &Settings,
-        own: &GatewaySettings,
+        gateway_settings: &GatewaySettings,
         access: &Access,
     ) -> Result<GatewayService> {
         let Update { seeds, tls } = update_for(access)?;
         let dir = DataDir::open(&settings.data_dir)?;
-        let (mut ports, predecessor) = match open_ports(own.listen, settings.http) {
+        let (mut ports, predecessor) = match open_ports(gateway_settings.listen, settings.http) {
             Ok(ports) => (ports, None),
             Err(error) => {
-                let (ports, pid) = dir.copy_ports(own.listen, settings.http).await.ok_or(error)?;
+                let (ports, pid) =
+                    dir.copy_ports(gateway_settings.listen, settings.http).await.ok_or(error)?;
                 tracing::info!("process {} shares the ports of process {pid}", std::process::id());
                 (ports, Some(pid))
             }
         };
         let shared = ports.socket.take();
-        if let Some(path) = &own.socket {
+        if let Some(path) = &gateway_settings.socket {
             match open_socket(path, &settings.data_dir, shared) {
                 Ok(socket) => ports.socket = Some(socket),
                 // If the disk is full, start without the Unix socket, so that TCP clients are still
@@ -123,20 +124,20 @@ impl GatewayService {
         }
         let options = Options {
             tls,
-            hold: own.hold,
-            memory_bytes_max: own.memory_bytes.try_into()?,
-            ..Options::new(seeds, own.listen)
+            hold: gateway_settings.hold,
+            memory_bytes_max: gateway_settings.memory_bytes.try_into()?,
+            ..Options::new(seeds, gateway_settings.listen)
         };
         let socket = ports.socket.as_ref().map(UnixListener::try_clone).transpose()?;
         let running = gateway::start_at(options, ports.clients.try_clone()?, socket)?;
         if predecessor.is_none() {
             running.accept_clients();
         }
-        let (offer, offered) =
+        let (offer, offer_receiver) =
             watch::channel(Offer { status: Status::default(), ports: Some(ports) });
         let endpoints = running.endpoints();
         // Treat a failure as a warning, because a gateway must be able to start on a full disk.
-        if let Err(error) = dir.serve(offered, move || endpoints("/metrics").body).await {
+        if let Err(error) = dir.serve(offer_receiver, move || endpoints("/metrics").body).await {
             tracing::warn!(
                 "cannot create a socket in data_dir: {error}; the next upgrade will require a \
                  restart"

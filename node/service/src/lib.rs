@@ -58,17 +58,18 @@ impl Runner {
             Ok(files) => tracing_appender::non_blocking(files),
             Err(_) => tracing_appender::non_blocking(std::io::stderr()),
         };
-        let filter = monitoring::logging::filter("info").expect("the filter is valid");
+        let filter = monitoring::logging::parse_filter("info").expect("the filter is valid");
         let _ = monitoring::logging::start(filter, queue);
         let access = service::read_access(access_file)?;
         block_on(async {
             match &settings.service {
-                Kind::Gateway(own) => {
-                    let gateway = GatewayService::start(settings, own, &access).await?;
+                Kind::Gateway(role_settings) => {
+                    let gateway = GatewayService::start(settings, role_settings, &access).await?;
                     service::run(gateway, settings, release, access_file, access).await
                 }
-                Kind::Monitor(own) => {
-                    let monitor = MonitorService::start(settings, own, access_file, &access)?;
+                Kind::Monitor(role_settings) => {
+                    let monitor =
+                        MonitorService::start(settings, role_settings, access_file, &access)?;
                     service::run(monitor, settings, release, access_file, access).await
                 }
             }
@@ -120,17 +121,20 @@ impl Runner {
             }
             Ok(())
         };
-        let late = "the process did not load its new settings; see its log for the reason";
-        block_on(async { tokio::time::timeout(RESPONSE_TIMEOUT, wait).await.context(late)? })
+        let timeout_message =
+            "the process did not load its new settings; see its log for the reason";
+        block_on(async {
+            tokio::time::timeout(RESPONSE_TIMEOUT, wait).await.context(timeout_message)?
+        })
     }
 
     /// Sends a test alert from a running monitor. Returns the delivery result for each receiver, as
     /// JSON.
     pub fn send_test_alert(&self, within: Duration) -> Result<String> {
-        let Kind::Monitor(own) = &self.settings.service else {
+        let Kind::Monitor(role_settings) = &self.settings.service else {
             bail!("a gateway does not send alerts")
         };
-        let deliveries = block_on(monitor_service::test_alert::send(self, own, within))?;
+        let deliveries = block_on(monitor_service::test_alert::send(self, role_settings, within))?;
         Ok(serde_json::to_string(&deliveries)?)
     }
 
@@ -149,7 +153,8 @@ impl Runner {
     async fn read_status(&self) -> Result<Status> {
         let Settings { cluster, name, http, .. } = &self.settings;
         let response =
-            http::get(&monitor::local(*http).to_string(), "/status", RESPONSE_TIMEOUT).await?;
+            http::get(&monitor::local_address(*http).to_string(), "/status", RESPONSE_TIMEOUT)
+                .await?;
         match Status::parse(&response.text) {
             Some(status) if status.cluster == *cluster && status.name == *name => Ok(status),
             _ => bail!("another process is listening on {http}"),

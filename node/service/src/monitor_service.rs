@@ -60,16 +60,21 @@ pub(crate) struct MonitorService {
 impl MonitorService {
     pub(crate) fn start(
         settings: &Settings,
-        own: &MonitorSettings,
+        monitor_settings: &MonitorSettings,
         access_file: &Path,
         access: &Access,
     ) -> Result<MonitorService> {
         let [prometheus, grafana, alertmanager] =
-            monitor::commands(&settings.data_dir, own).map(Component::new);
+            monitor::commands(&settings.data_dir, monitor_settings).map(Component::new);
         let service = MonitorService {
             settings: settings.clone(),
-            own: own.clone(),
-            alerting: Alerting::new(settings, own, access_file, alertmanager.is_installed()),
+            own: monitor_settings.clone(),
+            alerting: Alerting::new(
+                settings,
+                monitor_settings,
+                access_file,
+                alertmanager.is_installed(),
+            ),
             prometheus,
             grafana,
             // Delete Alertmanager's notification log on every restart. Alertmanager can miss an
@@ -78,7 +83,7 @@ impl MonitorService {
             alertmanager: alertmanager.remove_before_start(monitor::NOTIFICATION_LOG),
             saw_nodes_at: Instant::now(),
             dashboard_check: Periodic::new(GRAFANA_CHECK_INTERVAL),
-            host_probes: Periodic::new(own.components.scrape_interval),
+            host_probes: Periodic::new(monitor_settings.components.scrape_interval),
             metrics: Arc::new(Exposition::new(TABLE)?),
         };
         service.write_files(access)?;
@@ -161,7 +166,7 @@ impl MonitorService {
         if !self.grafana.is_ready() || !self.prometheus.is_ready() {
             return None;
         }
-        let address = monitor::local(self.own.components.grafana);
+        let address = monitor::local_address(self.own.components.grafana);
         let check = async move { grafana::check(address).await.err().map(|it| it.to_string()) };
         self.dashboard_check.run(check)?.clone()
     }
@@ -171,9 +176,9 @@ impl MonitorService {
     fn probe_gateway_hosts(&mut self, access: &Access, samples: &Samples) {
         let probe = |target: &ScrapeTarget| {
             let gauge = self.metrics.gauge_with(&GATEWAY_HOST_UP, &[&target.node]);
-            let is_read = samples.scraped_targets.contains(&target.address);
+            let is_scraped = samples.scraped_targets.contains(&target.address);
             let address = target.address.clone();
-            async move { gauge.set(f64::from(is_read || is_host_reachable(&address).await)) }
+            async move { gauge.set(f64::from(is_scraped || is_host_reachable(&address).await)) }
         };
         let probes = join_all(access.gateways.iter().map(probe));
         self.host_probes.run(async { _ = probes.await });
@@ -212,15 +217,15 @@ impl Service for MonitorService {
         alerts.last_error = self.alertmanager.last_error();
         alerts.critical = Vec::from_iter(samples.critical_alerts);
 
-        let read = samples.scraped_targets;
+        let scraped = samples.scraped_targets;
         let targets = || access.nodes.iter().chain(&access.gateways);
-        let unread = || targets().filter(|target| !read.contains(&target.address));
+        let unscraped = || targets().filter(|target| !scraped.contains(&target.address));
         let nodes = access.nodes.iter().map(|target| target.address.clone());
         Some(Status {
-            nodes: nodes.filter(|address| read.contains(address)).collect(),
+            nodes: nodes.filter(|address| scraped.contains(address)).collect(),
             target_count: targets().count(),
-            down_target_count: unread().count(),
-            down_targets: unread()
+            down_target_count: unscraped().count(),
+            down_targets: unscraped()
                 .take(UNREAD_NAMES_MAX)
                 .map(|target| target.node.clone())
                 .collect(),
@@ -238,8 +243,9 @@ impl Service for MonitorService {
 
 /// Fetches `path` from one of the monitor's components. Returns `None` unless the HTTP status is 200.
 async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
-    let response =
-        http::get(&monitor::local(listen).to_string(), path, RESPONSE_TIMEOUT).await.ok()?;
+    let response = http::get(&monitor::local_address(listen).to_string(), path, RESPONSE_TIMEOUT)
+        .await
+        .ok()?;
     (response.code == 200).then_some(response.text)
 }
 

@@ -53,7 +53,7 @@ impl Sender {
         let (child, output) = self.start(executable, snapshot).map_err(cannot_run)?;
         let (status, output) = self.wait(child, &output).map_err(cannot_run)?;
         let read = snapshot.stream_position().map_err(cannot_run)?;
-        let (kind, what) = match status {
+        let (kind, problem) = match status {
             None => {
                 let limit = duration(self.timeout.as_millis() as u64);
                 (FailureKind::TimeLimit, format!("timed out after {limit}"))
@@ -69,7 +69,7 @@ impl Sender {
         };
         let excerpt = self.excerpt_without_secrets(&output);
         let colon = if excerpt.is_empty() { "" } else { ": " };
-        Err(kind.because(format!("{executable} {what}{colon}{excerpt}")))
+        Err(kind.because(format!("{executable} {problem}{colon}{excerpt}")))
     }
 
     /// Returns the child process and a pipe that carries its stdout and stderr.
@@ -95,7 +95,7 @@ impl Sender {
         mut child: Child,
         pipe: &PipeReader,
     ) -> io::Result<(Option<ExitStatus>, Vec<u8>)> {
-        let (began, mut output) = (Instant::now(), Vec::new());
+        let (started_at, mut output) = (Instant::now(), Vec::new());
         loop {
             let status = child.try_wait()?;
             // An error means that the pipe is currently empty.
@@ -103,7 +103,7 @@ impl Sender {
             if output.len() > 2 * KEPT_BYTES {
                 output.drain(KEPT_BYTES..output.len() - KEPT_BYTES);
             }
-            if status.is_some() || began.elapsed() > self.timeout {
+            if status.is_some() || started_at.elapsed() > self.timeout {
                 return Ok((status, output));
             }
             std::thread::sleep(POLL_INTERVAL);

@@ -239,7 +239,7 @@ impl Consensus {
         let concerns_all = has_new_leader || batches.is_empty();
         self.wakes_data |= concerns_all;
         if self.serves_as_leader() {
-            let to_report = &mut self.leading.to_report;
+            let to_report = &mut self.leading.followers_to_notify;
             match concerns_all {
                 true => to_report.extend(self.replica.configuration().members.keys()),
                 false => to_report.extend(entry.batches().map(|batch| batch.name.node)),

@@ -16,9 +16,9 @@ const WORKING_BYTES_MAX: u64 = 1 << 30;
 pub(super) struct DataLimit {
     /// The data size limit that `memory::MemoryGuard` derives from this machine's free memory.
     /// `None` while enough memory is free.
-    by_memory_left: Option<u64>,
+    free_memory_limit: Option<u64>,
     /// The lowest data size limit among the connected peers.
-    pub(super) of_others: Option<u64>,
+    pub(super) peers_bytes_max: Option<u64>,
     /// Whether this node's disk is full, or the nodes with free disk space do not form a quorum.
     disks_are_full: bool,
     /// Whether this node's leader rejects writes because disks are full, and is not about to step
@@ -36,26 +36,30 @@ pub(super) struct DataLimit {
 impl Consensus {
     /// Sets the data size limit derived from free memory. `None` means that enough memory is free,
     /// so only the configured limit applies.
-    pub fn limit_data(&mut self, by_memory_left: Option<u64>) {
-        self.data_limit.by_memory_left = by_memory_left;
+    pub fn set_free_memory_limit(&mut self, free_memory_limit: Option<u64>) {
+        self.data_limit.free_memory_limit = free_memory_limit;
     }
 
     /// This node's data size limit, in bytes. Never 0, because 0 means unlimited in settings,
     /// heartbeats and entries.
     pub fn own_bytes_max(&self) -> Option<u64> {
         let configured = Some(self.behaviour.store_bytes_max).filter(|bytes| *bytes > 0);
-        configured.into_iter().chain(self.data_limit.by_memory_left).min().map(|bytes| bytes.max(1))
+        configured
+            .into_iter()
+            .chain(self.data_limit.free_memory_limit)
+            .min()
+            .map(|bytes| bytes.max(1))
     }
 
     /// The data size limit at which writes are rejected: the lowest among all connected nodes.
     pub fn lowest_bytes_max(&self) -> Option<u64> {
-        self.own_bytes_max().into_iter().chain(self.data_limit.of_others).min()
+        self.own_bytes_max().into_iter().chain(self.data_limit.peers_bytes_max).min()
     }
 
     /// Returns the lowest `command_bytes_max` among the members.
     pub(super) fn command_bytes_max(&self) -> u64 {
-        let of_others = self.replica.command_bytes_max_of_others().unwrap_or(u64::MAX);
-        self.behaviour.command_bytes().min(of_others)
+        let peers_max = self.replica.command_bytes_max_of_others().unwrap_or(u64::MAX);
+        self.behaviour.command_bytes().min(peers_max)
     }
 
     pub(super) fn memory_is_full(&self) -> bool {
@@ -80,8 +84,9 @@ impl Consensus {
     /// leader's disk is full, such writes are queued for the next leader instead, because a leader
     /// that cannot accept entries always steps down.
     pub(super) fn rejects_growth(&self) -> bool {
-        let waits = rule!(WritesWaitForSuccessorWithSpace, self.data_limit.quorum_has_space);
-        (self.is_full() && !waits) || self.data_limit.leader_rejects
+        let waits_for_next_leader =
+            rule!(WritesWaitForSuccessorWithSpace, self.data_limit.quorum_has_space);
+        (self.is_full() && !waits_for_next_leader) || self.data_limit.leader_rejects
     }
 
     fn leader_can_accept(&self, now: Now) -> bool {
@@ -92,7 +97,7 @@ impl Consensus {
     /// Refreshes the cluster-wide data size limit and disk-full state. Called on every tick.
     pub(super) fn update_data_limit(&mut self, now: Now) {
         self.replica.set_data_bytes_max(self.own_bytes_max().unwrap_or(0));
-        self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);
+        self.data_limit.peers_bytes_max = self.replica.data_bytes_max_of_others(now);
         self.data_limit.disks_are_full = self.replica.is_low_on_space(now);
         self.data_limit.quorum_has_space =
             self.is_full() && self.replica.is_needed_for_quorum(now) == Some(false);

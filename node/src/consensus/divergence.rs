@@ -66,15 +66,15 @@ pub struct DivergenceCheck {
     own: VecDeque<State>,
     peers: BTreeMap<NodeId, VecDeque<State>>,
     /// The first slot whose periodic hash has not been sent to the peers yet.
-    unsent: Slot,
+    first_unsent: Slot,
     /// Slots whose state hashes must be sent soon, in addition to the periodic ones. Once sent,
     /// they move to `sent`.
-    wanted: BTreeSet<Slot>,
+    slots_to_send: BTreeSet<Slot>,
     sent: BTreeSet<Slot>,
     /// The last slot that this node asked its peers to confirm.
-    asked: Slot,
+    confirmation_slot: Slot,
     /// Divergent slots before this one are already counted in `mismatches`.
-    uncounted: Slot,
+    first_uncounted: Slot,
     mismatches: u64,
     /// The latest slot for which a majority has the same state hash as this node. Those members
     /// also agree on all earlier slots.
@@ -92,7 +92,7 @@ impl DivergenceCheck {
     /// Adds this node's state hash after an applied slot. A gap means that a snapshot was
     /// installed, in which case the older hashes are discarded.
     pub fn add(&mut self, state: State) {
-        if self.newest_own().is_some_and(|(newest, _)| newest.next() != state.0) {
+        if self.newest_own_state().is_some_and(|(newest, _)| newest.next() != state.0) {
             self.own.clear();
         }
         self.own.push_back(state);
@@ -101,21 +101,21 @@ impl DivergenceCheck {
         }
     }
 
-    fn own_at(&self, slot: Slot) -> Option<State> {
+    fn own_state_at(&self, slot: Slot) -> Option<State> {
         let (first, _) = self.own.front()?;
         self.own.get(slot.0.checked_sub(first.0)? as usize).copied()
     }
 
     /// Returns this node's periodic state hashes, oldest first.
     pub fn own(&self) -> impl Iterator<Item = State> + '_ {
-        let last = self.newest_own().map_or(0, |(slot, _)| slot.0 / HASH_EVERY_SLOTS);
-        let places = last.saturating_sub(RESENT_HASHES_MAX - 1).max(1)..=last;
-        places.filter_map(|place| self.own_at(Slot(place * HASH_EVERY_SLOTS)))
+        let last = self.newest_own_state().map_or(0, |(slot, _)| slot.0 / HASH_EVERY_SLOTS);
+        let periods = last.saturating_sub(RESENT_HASHES_MAX - 1).max(1)..=last;
+        periods.filter_map(|period| self.own_state_at(Slot(period * HASH_EVERY_SLOTS)))
     }
 
     /// Returns the latest state that this node shares with a majority.
     pub fn confirmed(&self) -> Option<State> {
-        self.own_at(self.confirmed_slot)
+        self.own_state_at(self.confirmed_slot)
     }
 
     /// Number of slots for which another node reported a different state hash.
@@ -137,11 +137,11 @@ impl DivergenceCheck {
 
     /// Whether `peer`'s state hash for this node's latest slot matches this node's.
     pub fn shares_newest_state(&self, peer: NodeId) -> bool {
-        let both = self.newest_own().zip(self.peers.get(&peer));
-        both.is_some_and(|(own, heard)| heard.contains(&own))
+        let both = self.newest_own_state().zip(self.peers.get(&peer));
+        both.is_some_and(|(own, peer_states)| peer_states.contains(&own))
     }
 
-    pub fn newest_own(&self) -> Option<State> {
+    pub fn newest_own_state(&self) -> Option<State> {
         self.own.back().copied()
     }
 
@@ -156,33 +156,34 @@ impl DivergenceCheck {
 
     /// Returns the state hashes that must be sent to the peers now, and marks them as sent.
     pub fn take_unsent(&mut self) -> Vec<State> {
-        let wanted = std::mem::take(&mut self.wanted);
-        let mut unsent: Vec<State> = wanted.iter().filter_map(|slot| self.own_at(*slot)).collect();
-        self.sent.extend(wanted);
-        unsent.extend(self.own().filter(|(slot, _)| *slot >= self.unsent));
-        self.unsent = self.own().last().map_or(self.unsent, |(slot, _)| slot.next());
+        let slots = std::mem::take(&mut self.slots_to_send);
+        let mut unsent: Vec<State> =
+            slots.iter().filter_map(|slot| self.own_state_at(*slot)).collect();
+        self.sent.extend(slots);
+        unsent.extend(self.own().filter(|(slot, _)| *slot >= self.first_unsent));
+        self.first_unsent = self.own().last().map_or(self.first_unsent, |(slot, _)| slot.next());
         unsent
     }
 
     /// Asks the peers to confirm this node's latest state hash, at most once per slot.
     fn ask_for_confirmation(&mut self) {
-        if let Some((slot, _)) = self.newest_own()
-            && slot > self.asked.max(self.confirmed_slot)
+        if let Some((slot, _)) = self.newest_own_state()
+            && slot > self.confirmation_slot.max(self.confirmed_slot)
         {
-            self.asked = slot;
-            self.wanted.insert(slot);
+            self.confirmation_slot = slot;
+            self.slots_to_send.insert(slot);
         }
     }
 
-    pub fn has_wanted(&self) -> bool {
-        !self.wanted.is_empty()
+    pub fn has_slots_to_send(&self) -> bool {
+        !self.slots_to_send.is_empty()
     }
 
     /// Marks the latest state hash and all periodic hashes as unsent. Called when a peer connects.
     pub fn resend_all(&mut self) {
-        self.unsent = Slot(0);
+        self.first_unsent = Slot(0);
         self.sent.clear();
-        self.wanted.extend(self.newest_own().map(|(slot, _)| slot));
+        self.slots_to_send.extend(self.newest_own_state().map(|(slot, _)| slot));
     }
 
     /// Forgets a restarted peer's state hashes, because its state may have changed.
@@ -197,12 +198,12 @@ impl DivergenceCheck {
 
     /// Records state hashes received from a peer.
     pub fn receive(&mut self, from: NodeId, states: Vec<State>) {
-        let heard = self.peers.entry(from).or_default();
+        let peer_states = self.peers.entry(from).or_default();
         for state in states {
-            heard.retain(|(slot, _)| *slot != state.0);
-            heard.push_back(state);
-            if heard.len() > PEER_HASHES_MAX {
-                heard.pop_front();
+            peer_states.retain(|(slot, _)| *slot != state.0);
+            peer_states.push_back(state);
+            if peer_states.len() > PEER_HASHES_MAX {
+                peer_states.pop_front();
             }
         }
     }
@@ -213,11 +214,11 @@ impl DivergenceCheck {
         if self.diverged.is_some() {
             return None;
         }
-        if let Some((slot, _)) = self.newest_own().filter(|_| members == [me]) {
+        if let Some((slot, _)) = self.newest_own_state().filter(|_| members == [me]) {
             self.confirmed_slot = slot;
         }
         let compared = self.groups(me, members);
-        self.sent.retain(|slot| compared.contains_key(slot) || *slot == self.asked);
+        self.sent.retain(|slot| compared.contains_key(slot) || *slot == self.confirmation_slot);
         // Count only members toward the majority: this node itself may still be joining.
         let is_majority = |holders: &&Vec<NodeId>| {
             holders.iter().filter(|id| members.contains(id)).count() > members.len() / 2
@@ -227,7 +228,7 @@ impl DivergenceCheck {
             // Hashes are sent automatically only for every 64th slot. For any other slot, this node
             // must send its hash explicitly so that the peer can compare too.
             if slot.0 % HASH_EVERY_SLOTS != 0 && !self.sent.contains(&slot) {
-                self.wanted.insert(slot);
+                self.slots_to_send.insert(slot);
             }
             for holders in groups.values() {
                 if holders.contains(&me) {
@@ -255,8 +256,8 @@ impl DivergenceCheck {
             if self.confirmed_slot < slot {
                 self.disputed.get_or_insert_with(|| (contradiction.clone(), None));
             }
-            if slot >= self.uncounted {
-                self.uncounted = slot.next();
+            if slot >= self.first_uncounted {
+                self.first_uncounted = slot.next();
                 self.mismatches += 1;
                 found = found.or(Some(contradiction));
             }
@@ -273,7 +274,7 @@ impl DivergenceCheck {
             for (slot, hash) in
                 states.iter().filter(|(slot, _)| *slot >= self.confirmed_slot.min(newest))
             {
-                let Some((_, own)) = self.own_at(*slot) else { continue };
+                let Some((_, own)) = self.own_state_at(*slot) else { continue };
                 let known = groups.entry(*slot).or_insert_with(|| Groups::from([(own, vec![me])]));
                 known.entry(*hash).or_default().push(*peer);
             }
@@ -283,9 +284,10 @@ impl DivergenceCheck {
 
     /// Returns each member's latest slot with a known state hash.
     fn newest(&self, me: NodeId, members: &[NodeId]) -> Vec<(NodeId, Slot)> {
-        let heard = self.peers.iter().filter(|(peer, _)| members.contains(peer));
-        let heard = heard.map(|(peer, states)| (*peer, states.iter().map(|(slot, _)| *slot).max()));
-        let all = heard.chain([(me, self.newest_own().map(|(slot, _)| slot))]);
+        let peer_states = self.peers.iter().filter(|(peer, _)| members.contains(peer));
+        let peer_states =
+            peer_states.map(|(peer, states)| (*peer, states.iter().map(|(slot, _)| *slot).max()));
+        let all = peer_states.chain([(me, self.newest_own_state().map(|(slot, _)| slot))]);
         all.filter_map(|(node, slot)| Some((node, slot?))).collect()
     }
 }

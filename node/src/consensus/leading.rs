@@ -27,9 +27,9 @@ pub(super) struct Leading {
     /// Batches that are queued but not yet in an entry. Each node sends only a few at a time.
     waiting: VecDeque<Batch>,
     /// Whether to propose an entry even without batches, just for its timestamp.
-    mark_wanted: bool,
+    needs_time_mark: bool,
     /// Followers that must be told at the end of this iteration which slots are chosen.
-    pub(super) to_report: BTreeSet<NodeId>,
+    pub(super) followers_to_notify: BTreeSet<NodeId>,
 }
 
 /// Limits how many bytes the leader proposes while a peer catches up over a slow link (PITFALLS 68)
@@ -57,18 +57,18 @@ impl Consensus {
     /// Starts serving as leader if this node was elected and has caught up on all entries from
     /// earlier leaders. Returns true if it started serving in this call.
     pub(super) fn start_leadership(&mut self, now: Now) -> bool {
-        let opens = !self.serves_as_leader()
+        let should_start = !self.serves_as_leader()
             && self.replica.is_ready_to_serve()
             && self.log.next == self.replica.first_unchosen();
-        if opens {
+        if should_start {
             self.start_clock(now);
             // The leader's first entry is a time mark (an entry without batches). Entries from
             // earlier leaders that follow it have no effect, and a node that has seen it sends its
             // requests to this leader.
             let order = self.log.order.clone();
-            self.leading = Leading { order, mark_wanted: true, ..Leading::default() };
+            self.leading = Leading { order, needs_time_mark: true, ..Leading::default() };
         }
-        opens
+        should_start
     }
 
     /// Handles a batch that member `from` forwarded to this leader.
@@ -83,8 +83,8 @@ impl Consensus {
 
     /// Requests a *time mark*: an entry that is proposed even without batches, just for its
     /// timestamp.
-    pub fn want_mark(&mut self) {
-        self.leading.mark_wanted = true;
+    pub fn request_time_mark(&mut self) {
+        self.leading.needs_time_mark = true;
     }
 
     /// Throttles writes. `throttle` holds the additional bytes that may be proposed, and the
@@ -103,8 +103,9 @@ impl Consensus {
     /// The size at which a batch or an entry is considered full. It is small enough that several
     /// entries can be in flight within `window_bytes`.
     pub(super) fn batch_bytes_max(&self) -> usize {
-        let most = BATCH_BYTES_MAX.min(self.behaviour.window_bytes as usize / 8);
-        self.throttle.map_or(most, |throttle| throttle.batch_bytes_max.min(most))
+        let unthrottled_max = BATCH_BYTES_MAX.min(self.behaviour.window_bytes as usize / 8);
+        self.throttle
+            .map_or(unthrottled_max, |throttle| throttle.batch_bytes_max.min(unthrottled_max))
     }
 
     /// Proposes the next entry if this node is serving as leader and an entry is due. Returns true
@@ -117,11 +118,12 @@ impl Consensus {
         // When disks are full, reject individual commands rather than whole batches. Dropping a
         // batch would leave a gap that invalidates all later batches from the same node, so not
         // even a `DEL` could free space.
-        let rejects = rule!(FullLeaderRejectsCommands, self.is_full());
+        let rejects_growth = rule!(FullLeaderRejectsCommands, self.is_full());
         let batches = self.leading.waiting.drain(..count);
-        let batches: Vec<Batch> =
-            batches.map(|batch| if rejects { batch.without_growth() } else { batch }).collect();
-        self.leading.mark_wanted = false;
+        let batches: Vec<Batch> = batches
+            .map(|batch| if rejects_growth { batch.without_growth() } else { batch })
+            .collect();
+        self.leading.needs_time_mark = false;
         let behind_ms = self.log_time.clock.map_or(0, |clock| clock.behind_ms);
         let (seed, limits) = (self.random.next_u64(), self.limits());
         let payload = Entry::encode(Head { ballot, stamp_ms, behind_ms, seed, limits }, &batches);
@@ -135,7 +137,7 @@ impl Consensus {
 
     /// Returns how many of the waiting batches form the next entry. `None` if no entry is due.
     fn next_batch_count(&self, now: Now) -> Option<usize> {
-        let Leading { waiting, mark_wanted, .. } = &self.leading;
+        let Leading { waiting, needs_time_mark, .. } = &self.leading;
         // Only batches are held back. A time mark (an entry without batches) never is, because
         // pending reads may need its timestamp.
         let holds_back = waiting.is_empty()
@@ -155,7 +157,7 @@ impl Consensus {
         let waits_for_more = self.replica.pending_count() >= self.behaviour.window_batches
             && bytes < LARGE_ENTRY_BYTES
             && (count == 0 || count == waiting.len());
-        let is_due = (count > 0 || *mark_wanted) && !waits_for_more;
+        let is_due = (count > 0 || *needs_time_mark) && !waits_for_more;
         (is_due && self.replica.has_room_for(HEAD_LEN + bytes)).then_some(count)
     }
 
@@ -166,14 +168,14 @@ impl Consensus {
         for Envelope { to, message, .. } in sends {
             if let Message::ReadFrom { slot: Some(_), clock_ms, .. } = message {
                 *clock_ms = rule!(ReadIndexCarriesClock, self.log_time_ms(now)).unwrap_or(0);
-                self.leading.to_report.insert(*to);
+                self.leading.followers_to_notify.insert(*to);
             }
         }
     }
 
     /// Sends the latest chosen slot to followers that have waiting clients.
     pub(super) fn report_chosen(&mut self, sends: &mut Vec<Envelope>) {
-        for peer in std::mem::take(&mut self.leading.to_report) {
+        for peer in std::mem::take(&mut self.leading.followers_to_notify) {
             self.replica.report_chosen(peer, &mut self.output);
         }
         sends.append(&mut self.output.now);

@@ -34,9 +34,9 @@ pub(super) struct LogTimeTracker {
     /// that elected it.
     pub(super) quorum_clock: Now,
     /// The last known log time, taken from a chosen entry or reported by a peer.
-    measured: Option<LogTimeSample>,
-    /// Ballot of the leader whose log entry set `measured`. `None` if a peer reported that time.
-    measured_under: Option<Ballot>,
+    last_sample: Option<LogTimeSample>,
+    /// Ballot of the leader whose log entry set `last_sample`. `None` if a peer reported that time.
+    last_sample_ballot: Option<Ballot>,
     /// When this node last heard from a leader.
     leader_seen_us: u64,
     /// Ballot of the leader that this node heard from at `leader_seen_us`.
@@ -58,13 +58,13 @@ impl LogTimeTracker {
     /// Returns when this node last heard from a leader, and a lower bound on the log time at that
     /// moment.
     fn last_leader_contact(&self) -> Option<LogTimeSample> {
-        let measured = self.measured?;
+        let measured = self.last_sample?;
         if self.leader_seen_us == 0 || self.leader_seen_us as i64 <= measured.mono_us {
             return Some(measured);
         }
         // Add the time elapsed since the measurement only if the leader is unchanged. Log time may
         // have stood still between two leaders.
-        let same_leader = self.measured_under == Some(self.leader_seen_ballot);
+        let same_leader = self.last_sample_ballot == Some(self.leader_seen_ballot);
         let log_ms = if same_leader { measured.ms(self.leader_seen_us) } else { measured.log_ms };
         Some(LogTimeSample::new(self.leader_seen_us, log_ms))
     }
@@ -87,19 +87,20 @@ impl Consensus {
     /// this node is not serving as leader.
     pub(super) fn next_mark_us(&self, now: Now) -> u64 {
         let deadline = self.log_time_ms(now).zip(self.report.next_deadline_ms);
-        let old_ms = self.log.time.ms.saturating_add(STAMP_INTERVAL_MS);
+        let refresh_due_ms = self.log.time.ms.saturating_add(STAMP_INTERVAL_MS);
         deadline.map_or(u64::MAX, |(clock_ms, deadline_ms)| {
-            let left_us = deadline_ms.min(old_ms).saturating_sub(clock_ms).saturating_mul(1_000);
+            let left_us =
+                deadline_ms.min(refresh_due_ms).saturating_sub(clock_ms).saturating_mul(1_000);
             now.mono_us.saturating_add(left_us).max(self.log_time.next_mark_us)
         })
     }
 
     /// Requests a time mark (an entry with only a timestamp) if a key has expired by the leader's
     /// clock, but not yet by the log's latest timestamp.
-    pub(super) fn mark_deadline(&mut self, now: Now) {
+    pub(super) fn request_time_mark_if_due(&mut self, now: Now) {
         if rule!(PassedDeadlineGetsTimeMark, self.next_mark_us(now) <= now.mono_us) {
             self.log_time.next_mark_us = now.mono_us + MARK_INTERVAL_US;
-            self.want_mark();
+            self.request_time_mark();
         }
     }
 
@@ -108,7 +109,7 @@ impl Consensus {
     pub(super) fn follow_wall_clocks(&mut self, now: Now) {
         /// Smaller corrections are due to rounding. They do not get a log entry of their own, but
         /// are included in the next one.
-        const MARKED_MS_MIN: u64 = 2;
+        const CORRECTION_MS_MIN: u64 = 2;
         let Some(clock) = &mut self.log_time.clock else { return };
         let Some((low_ms, mut high_ms)) = self.replica.wall_range_ms(now) else { return };
         // After a process pause, the clock readings in heartbeats may be stale, so do not set the
@@ -120,17 +121,18 @@ impl Consensus {
         }
         if rule!(WallTimeFollowsClocks, true)
             && clock.correct(now.mono_us, (low_ms, high_ms))
-            && clock.behind_ms.abs_diff(self.log.time.behind_ms) >= MARKED_MS_MIN
+            && clock.behind_ms.abs_diff(self.log.time.behind_ms) >= CORRECTION_MS_MIN
         {
-            self.want_mark();
+            self.request_time_mark();
         }
     }
 
     pub(super) fn start_clock(&mut self, now: Now) {
         let Now { mono_us, wall_ms } = self.log_time.quorum_clock;
         let quorum_ms = LogTimeSample::new(mono_us, wall_ms).ms(now.mono_us);
-        let led = self.log_time.last_leader_contact();
-        self.log_time.clock = Some(LogClock::start(now.mono_us, self.log.time, quorum_ms, led));
+        let last_contact = self.log_time.last_leader_contact();
+        self.log_time.clock =
+            Some(LogClock::start(now.mono_us, self.log.time, quorum_ms, last_contact));
         self.follow_wall_clocks(now);
     }
 
@@ -155,7 +157,7 @@ impl Consensus {
             self.log_time.clock = Some(clock);
             // Publish the log time to the other nodes, which would otherwise count the pause.
             if self.report.next_deadline_ms.is_some() || clock.uncounted.is_some() {
-                self.want_mark();
+                self.request_time_mark();
             }
         }
     }
@@ -163,8 +165,8 @@ impl Consensus {
     /// Whether there is a live leader. If it is this node, it must also have caught up on the
     /// entries from earlier leaders.
     fn has_active_leader(&self, now: Now) -> bool {
-        let is_open = self.replica.leading().is_none() || self.serves_as_leader();
-        is_open && self.replica.working_leader(now).is_some()
+        let is_caught_up = self.replica.leading().is_none() || self.serves_as_leader();
+        is_caught_up && self.replica.working_leader(now).is_some()
     }
 
     /// Records when this node last heard from its leader, unless the leader may have been replaced
@@ -182,8 +184,8 @@ impl Consensus {
     pub(super) fn measure_time(&mut self, now: Now) {
         if self.has_active_leader(now) {
             let measured = LogTimeSample::new(now.mono_us, self.log.time.ms);
-            self.log_time.measured = Some(measured);
-            self.log_time.measured_under = self.replica.leader_ballot();
+            self.log_time.last_sample = Some(measured);
+            self.log_time.last_sample_ballot = self.replica.leader_ballot();
         }
     }
 
@@ -201,10 +203,11 @@ impl Consensus {
     /// Adopts the log time reported by a newly connected peer if it is clearly ahead. This node may
     /// have just started, with no leader to get the log time from.
     pub fn adopt_peer_time(&mut self, reported: Option<LogTimeSample>) {
-        let known_ms = self.log_time.last_leader_contact().map_or(0, |led| led.log_ms);
+        let known_ms =
+            self.log_time.last_leader_contact().map_or(0, |last_contact| last_contact.log_ms);
         if reported.is_some_and(|reported| reported.log_ms > known_ms.saturating_add(AHEAD_MS_MIN))
         {
-            (self.log_time.measured, self.log_time.measured_under) = (reported, None);
+            (self.log_time.last_sample, self.log_time.last_sample_ballot) = (reported, None);
         }
     }
 }
@@ -227,8 +230,9 @@ mod tests {
         for (measured_under, start_ms) in [(ballot(2), 130_000), (ballot(1), 110_000)] {
             let mut engine = TestNode::new(3).engine.consensus;
             engine.log.time.ms = 110_000;
-            engine.log_time.measured = Some(LogTimeSample { mono_us: 1_000_000, log_ms: 100_000 });
-            engine.log_time.measured_under = Some(measured_under);
+            engine.log_time.last_sample =
+                Some(LogTimeSample { mono_us: 1_000_000, log_ms: 100_000 });
+            engine.log_time.last_sample_ballot = Some(measured_under);
             (engine.log_time.leader_seen_us, engine.log_time.leader_seen_ballot) =
                 (31_000_000, ballot(2));
             engine.start_clock(now);

@@ -36,7 +36,7 @@ impl Marker {
     }
 
     /// Decodes a marker. Returns `None` if the record does not represent one.
-    pub fn in_record(record: &Record) -> Option<Marker> {
+    pub fn from_record(record: &Record) -> Option<Marker> {
         match *record {
             Record::ChosenRange { from, below } if below <= from => {
                 Some(Marker { entries_below: from, chosen_below: below })
@@ -48,7 +48,7 @@ impl Marker {
 
 impl Consensus {
     /// Requests a marker (a summary of the journal) in the next iteration.
-    pub fn want_marker(&mut self) {
+    pub fn request_marker(&mut self) {
         self.marker_due_us = Some(0);
     }
 

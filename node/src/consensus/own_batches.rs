@@ -52,7 +52,7 @@ pub(super) struct OwnBatches {
     /// Number of times the resend timeout was doubled since a batch was last executed.
     doublings: u32,
     /// Number of [`Event::BatchesAbandoned`] events so far.
-    give_ups: u64,
+    abandon_count: u64,
 }
 
 impl OwnBatches {
@@ -60,15 +60,15 @@ impl OwnBatches {
         OwnBatches { next: first, ..OwnBatches::default() }
     }
 
-    pub(super) fn add(&mut self, now: Now, give_ups: u64, batch: BatchBuilder) {
-        if rule!(RejectedBatchIsNotSent, give_ups == self.give_ups, instead_of = true) {
+    pub(super) fn add(&mut self, now: Now, abandon_count: u64, batch: BatchBuilder) {
+        if rule!(RejectedBatchIsNotSent, abandon_count == self.abandon_count, instead_of = true) {
             self.unsent.push_back((batch, Some(now.mono_us)));
         }
     }
 
     /// Ensures that a batch is in flight, queuing an empty one if necessary, so that the leader
     /// appends an entry with a new timestamp.
-    pub(super) fn want_entry(&mut self) {
+    pub(super) fn request_entry(&mut self) {
         if self.sent.is_empty() && self.unsent.is_empty() {
             self.unsent.push_back((BatchBuilder::default(), None));
         }
@@ -128,11 +128,11 @@ impl Consensus {
     /// paused or has no contact with a live leader, so a leader that is merely slow never causes an
     /// unknown outcome. Called on every tick.
     pub(super) fn check_own_batches(&mut self, now: Now) {
-        let (own, leads) = (&mut self.own, self.replica.leading().is_some());
+        let (own, is_leader) = (&mut self.own, self.replica.leading().is_some());
         let sent_bytes: u64 = own.sent.iter().map(|sent| sent.batch.bytes.len() as u64).sum();
         let travel_us = sent_bytes * TRAVEL_US_PER_BYTE;
         let timeout_us = (self.behaviour.resend_ms * 1_000 + travel_us) << own.doublings;
-        if !leads && !own.sent.is_empty() && now.mono_us >= own.sent_us + timeout_us {
+        if !is_leader && !own.sent.is_empty() && now.mono_us >= own.sent_us + timeout_us {
             own.doublings = DOUBLINGS_MAX.min(own.doublings + 1);
             (own.sent_to, own.sent_us) = (None, now.mono_us);
         }
@@ -159,7 +159,7 @@ impl Consensus {
             );
         }
         self.own.unsent.clear();
-        self.own.give_ups += 1;
+        self.own.abandon_count += 1;
         self.counts.batches_unknown += unknown as u64;
         self.notify_data(Event::BatchesAbandoned { unknown });
     }

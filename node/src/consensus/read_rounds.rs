@@ -11,7 +11,7 @@ use crate::exchange::{Event, Lease};
 #[derive(Debug, Default)]
 pub(super) struct ReadRounds {
     /// The latest read confirmation round requested by the data thread, if it has not started yet.
-    pub(super) wanted: Option<u64>,
+    pub(super) requested: Option<u64>,
     /// A random offset added to a round's number to form its id, so that a late reply to a request
     /// from before a restart is not mistaken for a current one.
     first_id: u64,
@@ -49,7 +49,7 @@ impl Consensus {
     /// Starts the read confirmation round requested by the data thread. Returns false if none was
     /// requested.
     pub(super) fn begin_round(&mut self, now: Now) -> bool {
-        let Some(round) = self.rounds.wanted.take() else { return false };
+        let Some(round) = self.rounds.requested.take() else { return false };
         self.rounds.last_begun = round;
         let id = ReadId(self.rounds.first_id + round);
         let has_begun = match self.serving_leader(now) {

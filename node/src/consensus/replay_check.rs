@@ -47,7 +47,7 @@ pub struct ReplayCheck {
     /// The latest slot whose state hash is in the journal.
     recorded: Slot,
     /// Since when a confirmed state hash has been waiting to be written to the journal.
-    waits_since_us: Option<u64>,
+    pending_since_us: Option<u64>,
 }
 
 impl ReplayCheck {
@@ -58,8 +58,8 @@ impl ReplayCheck {
         if self.expected.len() == EXPECTED_MAX {
             self.expected = self.expected.iter().copied().skip(1).step_by(2).collect();
         }
-        let place = self.expected.partition_point(|earlier| *earlier < state);
-        self.expected.insert(place, state);
+        let index = self.expected.partition_point(|earlier| *earlier < state);
+        self.expected.insert(index, state);
         self.recorded = self.recorded.max(state.0);
     }
 
@@ -99,8 +99,8 @@ impl Consensus {
 
     /// Returns the latest slot at which this node's state matched a majority.
     pub fn confirmed_slot(&self) -> Slot {
-        let of_process = self.divergence.confirmed().map(|(slot, _)| slot);
-        self.replay.recorded.max(of_process.unwrap_or_default())
+        let current_run_slot = self.divergence.confirmed().map(|(slot, _)| slot);
+        self.replay.recorded.max(current_run_slot.unwrap_or_default())
     }
 
     /// Adds the latest confirmed state hash to `effects` if it is due to be written. Does nothing
@@ -109,16 +109,16 @@ impl Consensus {
         let confirmed = rule!(
             OnlyConfirmedHashIsRecorded,
             self.divergence.confirmed(),
-            instead_of = self.divergence.newest_own()
+            instead_of = self.divergence.newest_own_state()
         );
         let Some(state) = confirmed.filter(|(slot, _)| *slot > self.replay.recorded) else {
             return;
         };
-        let due_us = *self.replay.waits_since_us.get_or_insert(now.mono_us) + RECORD_WAIT_US;
+        let due_us = *self.replay.pending_since_us.get_or_insert(now.mono_us) + RECORD_WAIT_US;
         let is_due = effects.has_records() || self.is_stopping || now.mono_us >= due_us;
         if is_due && !self.data_limit.own_disk_is_full {
             self.replay.recorded = state.0;
-            self.replay.waits_since_us = None;
+            self.replay.pending_since_us = None;
             self.record_state(state, effects);
         }
     }

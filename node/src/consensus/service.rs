@@ -45,19 +45,19 @@ impl Consensus {
         self.measure_lag(now);
         // On a slow link, a follower can lag for a long time, but its forwarded writes still get
         // replies, so this counts as contact with the leader.
-        let is_only_late =
+        let is_only_lagging =
             self.serving_leader(now).is_some() && !self.lag.is_missing_too_many_slots;
         let service = self.service(now);
-        if service.serves() || (service.contact == Contact::Behind && is_only_late) {
+        if service.serves() || (service.contact == Contact::Behind && is_only_lagging) {
             self.contact_us = now.mono_us;
         }
     }
 
     fn measure_lag(&mut self, now: Now) {
-        let (lag, of_leader) = (&mut self.lag, self.replica.leader_first_unchosen());
+        let (lag, leader_first_unchosen) = (&mut self.lag, self.replica.leader_first_unchosen());
         lag.check_goal(self.log.next);
         if lag.goal.is_none() && self.replica.is_heard_by_leader(now) {
-            lag.goal = Some((of_leader, now.mono_us));
+            lag.goal = Some((leader_first_unchosen, now.mono_us));
             lag.check_goal(self.log.next);
         }
         // A read on a follower waits for about as long as the follower lags, and must finish well
@@ -68,7 +68,7 @@ impl Consensus {
         let lag_slots_max = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
         lag.is_too_old = lag.caught_up_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max);
         lag.is_missing_too_many_slots =
-            of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
+            leader_first_unchosen.0 > self.replica.first_unchosen().0 + lag_slots_max;
     }
 
     /// Marks this node as stopping, so that clients are directed to other nodes.

@@ -24,7 +24,7 @@ pub struct RestoredState {
 }
 
 impl RestoredState {
-    pub fn nothing(configuration: Configuration) -> RestoredState {
+    pub fn empty(configuration: Configuration) -> RestoredState {
         let (order, store) = Default::default();
         RestoredState { below: Slot::FIRST, configuration, order, store }
     }
@@ -71,7 +71,7 @@ impl Consensus {
     pub fn begin_snapshot(&mut self) {
         let is_ready = self.can_begin_snapshot();
         assert!(is_ready, "a snapshot requires a store, and must wait for the previous snapshot");
-        let mut state = RestoredState::nothing(self.log.configuration.clone());
+        let mut state = RestoredState::empty(self.log.configuration.clone());
         (state.below, state.order) = (self.log.next, self.log.order.clone());
         self.copy = Some((state, false));
         self.notify_data(Event::CopyStore);

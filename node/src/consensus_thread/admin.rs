@@ -73,17 +73,20 @@ pub(crate) fn try_again(error: impl Into<String>) -> anyhow::Error {
 /// otherwise it could replace a running node's socket.
 pub fn serve(data_dir: &Path, requests: mpsc::Sender<AdminRequest>) -> Result<()> {
     let path = data_dir.join(ADMIN_SOCKET);
-    let shown = path.display();
+    let display_path = path.display();
     if fs::symlink_metadata(&path).is_ok_and(|metadata| !metadata.file_type().is_socket()) {
         bail!(
-            "{shown} is reserved for the admin socket, but is not a socket: move this file \
+            "{display_path} is reserved for the admin socket, but is not a socket: move this file \
              elsewhere"
         );
     }
     if connect(data_dir).is_ok() {
-        bail!("another node process already uses this data directory: it is listening on {shown}");
+        bail!(
+            "another node process already uses this data directory: it is listening on \
+             {display_path}"
+        );
     }
-    let failure = || format!("cannot create the admin socket {shown}");
+    let failure = || format!("cannot create the admin socket {display_path}");
     let listener = Arc::new(listen(data_dir).with_context(failure)?);
     for _ in 0..CONNECTIONS_MAX {
         tokio::spawn(accept(Arc::clone(&listener), requests.clone()));
@@ -95,11 +98,11 @@ pub fn serve(data_dir: &Path, requests: mpsc::Sender<AdminRequest>) -> Result<()
 /// unauthorized process never has a chance to connect.
 fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     with_short_path(data_dir, |path| {
-        let fresh = path.with_extension("sock.new");
-        let _ = fs::remove_file(&fresh);
-        let listener = UnixListener::bind(&fresh)?;
-        fs::set_permissions(&fresh, fs::Permissions::from_mode(0o600))?;
-        fs::rename(&fresh, path)?;
+        let temp_path = path.with_extension("sock.new");
+        let _ = fs::remove_file(&temp_path);
+        let listener = UnixListener::bind(&temp_path)?;
+        fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o600))?;
+        fs::rename(&temp_path, path)?;
         Ok(listener)
     })
 }
@@ -119,9 +122,9 @@ fn with_short_path<T>(data_dir: &Path, work: impl Fn(&Path) -> io::Result<T>) ->
 /// [`Rejection`].
 pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Value> {
     let path = data_dir.join(ADMIN_SOCKET);
-    let shown = path.display();
+    let display_path = path.display();
     let stream = connect(data_dir).with_context(|| {
-        format!("cannot connect to the node at {shown}: check that it is running")
+        format!("cannot connect to the node at {display_path}: check that it is running")
     })?;
     let exchange = || -> io::Result<String> {
         stream.set_read_timeout(Some(timeout))?;
@@ -131,14 +134,15 @@ pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Valu
         BufReader::new(&stream).read_line(&mut line)?;
         Ok(line)
     };
-    let line = exchange().with_context(|| format!("no reply from {shown}"))?;
+    let line = exchange().with_context(|| format!("no reply from {display_path}"))?;
     if line.is_empty() {
         bail!(
-            "{shown} closed the connection without a reply, probably because the node is stopping"
+            "{display_path} closed the connection without a reply, probably because the node is \
+             stopping"
         );
     }
     let response: Result<Value, Rejection> = serde_json::from_str(&line)
-        .with_context(|| format!("cannot parse the reply from the node at {shown}"))?;
+        .with_context(|| format!("cannot parse the reply from the node at {display_path}"))?;
     Ok(response?)
 }
 
@@ -229,7 +233,7 @@ impl ConsensusThread {
         Ok(Some(match request {
             Request::Status => json!(self.status(now)),
             Request::ListMembers => json!(self.configuration_status()),
-            Request::ExportMembers => json!(self.exported()),
+            Request::ExportMembers => json!(self.export_configuration()),
             Request::ImportMembers { exported } => self.import(&exported)?,
             Request::Meet(node) => self.meet(node)?,
             Request::ChangeMembers(change) => {
@@ -277,7 +281,7 @@ impl ConsensusThread {
             }
             Request::Scrub => json!({ "finished_count": self.setup.scrubber.request() }),
             Request::ScrubSlowly => {
-                self.setup.scrubber.advance();
+                self.setup.scrubber.start_daily_scrub_now();
                 json!({ "scrubbing": true })
             }
             Request::Stop => {
@@ -295,7 +299,7 @@ fn users_control_request(request: UsersRequest, reply: Reply) -> ControlRequest 
     let response = UsersReply::new(move |outcome| {
         // Ignore errors: they only mean that the admin client disconnected.
         let _ = reply.send(match outcome {
-            Ok((users, counts)) => Ok(json!(users_at_node(users, &counts))),
+            Ok((users, counts)) => Ok(json!(node_users(users, &counts))),
             Err(UsersError::TryAgain(why)) => Err(try_again(why)),
             Err(UsersError::Invalid(why)) => Err(anyhow!(why)),
         });
@@ -307,10 +311,10 @@ fn users_control_request(request: UsersRequest, reply: Reply) -> ControlRequest 
 fn user_change(revision: u64, name: &str, edit: Edit) -> Result<UsersRequest> {
     let change = match edit {
         Edit::Add { digest: hex, rules: text } => {
-            UserChange::Add { digest: digest(&hex)?, rules: rules(&text)? }
+            UserChange::Add { digest: parse_digest(&hex)?, rules: parse_rules(&text)? }
         }
-        Edit::SetRules { rules: text } => UserChange::SetRules(rules(&text)?),
-        Edit::AddPassword { digest: hex } => UserChange::AddPassword(digest(&hex)?),
+        Edit::SetRules { rules: text } => UserChange::SetRules(parse_rules(&text)?),
+        Edit::AddPassword { digest: hex } => UserChange::AddPassword(parse_digest(&hex)?),
         Edit::DropOldPassword => UserChange::DropOldPassword,
         Edit::Remove => UserChange::Remove,
     };
@@ -319,15 +323,15 @@ fn user_change(revision: u64, name: &str, edit: Edit) -> Result<UsersRequest> {
     Ok(UsersRequest::Change { revision, name, change })
 }
 
-fn digest(hex: &str) -> Result<Digest> {
+fn parse_digest(hex: &str) -> Result<Digest> {
     Digest::from_hex(hex).map_err(|_| anyhow!("invalid DIGEST: expected 64 hex digits"))
 }
 
-fn rules(text: &str) -> Result<String> {
+fn parse_rules(text: &str) -> Result<String> {
     check_rules(text).map_err(|why| anyhow!(why))
 }
 
-fn users_at_node(users: &Users, counts: &BTreeMap<UserId, u32>) -> NodeUsers {
+fn node_users(users: &Users, counts: &BTreeMap<UserId, u32>) -> NodeUsers {
     let mut connections = BTreeMap::new();
     for (user_id, digest) in users.iter().flat_map(|user| &user.passwords) {
         if let Some(count) = counts.get(user_id) {

@@ -54,9 +54,9 @@ impl ConsensusThread {
     }
 
     fn report_synced(&self) {
-        let (position, remembered) = self.synced.next_report;
+        let (position, voting_state) = self.synced.next_report;
         if position <= self.synced.position {
-            self.connections.note_durable(remembered);
+            self.connections.note_durable(voting_state);
         }
     }
 }

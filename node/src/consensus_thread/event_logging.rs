@@ -47,9 +47,9 @@ pub(super) fn log(note: &Note) {
     }
 }
 
-pub(super) fn log_uncounted(outage: UncountedOutage) {
+pub(super) fn log_uncounted_outage(outage: UncountedOutage) {
     const DAY_MS: u64 = 24 * 3_600_000;
-    let what = match outage {
+    let details = match outage {
         UncountedOutage::TooLong { ms } => format!(
             "according to the clocks, a leader was last active {} days ago, and the limit is {} \
              days",
@@ -61,7 +61,7 @@ pub(super) fn log_uncounted(outage: UncountedOutage) {
         }
     };
     tracing::warn!(
-        "the outage does not count against TTLs: {what}. Keys keep the TTL that they had before \
+        "the outage does not count against TTLs: {details}. Keys keep the TTL that they had before \
          the outage. Check the clocks on all hosts"
     );
 }

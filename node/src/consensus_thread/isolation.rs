@@ -12,8 +12,9 @@ const ISOLATED_AFTER_US: u64 = 5_000_000;
 impl ConsensusThread {
     pub(super) fn check_isolation(&mut self, now: Now) -> Option<String> {
         let others = self.consensus.replica.peer_views(now);
-        let is_there = |peer: &PeerView| peer.connected || self.connections.is_connected(peer.node);
-        if others.is_empty() || others.iter().any(is_there) {
+        let is_connected =
+            |peer: &PeerView| peer.connected || self.connections.is_connected(peer.node);
+        if others.is_empty() || others.iter().any(is_connected) {
             self.tracker.isolated_since_us = None;
             self.tracker.has_logged_isolation = false;
             return None;

@@ -31,7 +31,7 @@ impl ConsensusThread {
         let to = self
             .consensus
             .transfer_leadership(now, target)
-            .map_err(|rejection| self.rejection(rejection))?;
+            .map_err(|rejection| self.rejection_error(rejection))?;
         tracing::info!(%to, "transferring leadership");
         let (begun_us, reply) = (now.mono_us, reply.clone());
         self.requested_transfer = Some(RequestedTransfer { begun_us, reply });
@@ -53,7 +53,7 @@ impl ConsensusThread {
         member.map_or_else(|| id.to_string(), |member| format!("{} ({id})", member.name))
     }
 
-    fn rejection(&self, rejection: TransferRejection) -> anyhow::Error {
+    fn rejection_error(&self, rejection: TransferRejection) -> anyhow::Error {
         let text = self.rejection_message(rejection);
         if rejection.is_transient() { try_again(text) } else { anyhow!(text) }
     }
@@ -61,7 +61,7 @@ impl ConsensusThread {
     pub(super) fn rejection_message(&self, rejection: TransferRejection) -> String {
         use TransferRejection::*;
         let name = |id| self.name_of(id);
-        let that = |id, text: &str| format!("{} {text}", name(id));
+        let about_node = |id, text: &str| format!("{} {text}", name(id));
         match rejection {
             NotLeading { leader: Some(leader) } => {
                 format!("this node is not the leader: ask {}", name(leader))
@@ -77,16 +77,16 @@ impl ConsensusThread {
             }
             LeadsAlready => "this node is already the leader".into(),
             NotAVoter { to } => {
-                that(to, "is not a voter in this cluster, so it cannot become leader")
+                about_node(to, "is not a voter in this cluster, so it cannot become leader")
             }
-            Unreachable { to } => that(to, "is unreachable, or cannot reach this node"),
+            Unreachable { to } => about_node(to, "is unreachable, or cannot reach this node"),
             CannotAccept { to } => {
-                that(to, "cannot become leader now: its disk is full or unresponsive")
+                about_node(to, "cannot become leader now: its disk is full or unresponsive")
             }
             Behind { to, slots } => {
                 format!("{} is {slots} slots behind: try again when it has caught up", name(to))
             }
-            CouldNotBegin { to } => that(
+            CouldNotBegin { to } => about_node(
                 to,
                 "cannot become leader now: it cannot reach a quorum, or is waiting for a \
                      snapshot",

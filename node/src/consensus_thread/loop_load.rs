@@ -53,7 +53,7 @@ pub(super) struct LoadMeter {
 impl LoadMeter {
     /// Records an iteration that just ended. It was due to start `took_us` ago and used `worked_us`
     /// of CPU time.
-    pub(super) fn note(&mut self, now_us: u64, took_us: u64, worked_us: u64) {
+    pub(super) fn record_iteration(&mut self, now_us: u64, took_us: u64, worked_us: u64) {
         let waited_us = took_us.saturating_sub(worked_us);
         self.totals.at_us = now_us;
         self.totals.worked_us += worked_us;
@@ -96,7 +96,7 @@ mod tests {
         let mut run = |seconds: u64, took_us: u64, worked_us: u64| {
             for _ in 0..seconds * 1_000_000 / took_us {
                 now_us += took_us;
-                meter.note(now_us, took_us, worked_us);
+                meter.record_iteration(now_us, took_us, worked_us);
             }
             meter.load()
         };

@@ -39,7 +39,7 @@ pub struct Membership {
     /// Admin clients waiting for the result of a membership change, keyed by the change's id.
     waiting: HashMap<BatchId, Reply>,
     /// The last configuration for which this node updated its peer connections.
-    followed: Configuration,
+    last_configuration: Configuration,
     /// Removed members that may not know of their removal yet, each with the time until which its
     /// connections stay open.
     departing: BTreeMap<NodeId, (Member, u64)>,
@@ -50,7 +50,7 @@ pub struct Membership {
     /// has a leader.
     pub introduced: BTreeMap<NodeId, Member>,
     /// Number of the last configuration whose differences from `node.toml` were logged.
-    logged_for: Option<u32>,
+    last_logged_number: Option<u32>,
     /// The store version at the first slot. A new member may replay the log from there.
     first_store_version: u32,
 }
@@ -67,7 +67,7 @@ impl Membership {
         });
         Membership {
             own,
-            followed: configuration.clone(),
+            last_configuration: configuration.clone(),
             introduced,
             first_store_version: initial.store_version,
             ..Membership::default()
@@ -84,23 +84,23 @@ impl Membership {
         if current.contains(self.own) && leader.is_some_and(|leader| current.contains(leader)) {
             self.introduced.retain(|id, _| current.contains(*id));
         }
-        let has_forgotten = self.departing.len() + self.introduced.len() < count;
-        if current.number == self.followed.number {
-            return has_forgotten;
+        let has_dropped_nodes = self.departing.len() + self.introduced.len() < count;
+        if current.number == self.last_configuration.number {
+            return has_dropped_nodes;
         }
         // Keep introduced nodes that are not in this configuration: a joining node first applies
         // old configurations, which do not include the current members. Drop an introduced member
         // once the configuration changes its address.
         self.introduced.retain(|id, _| {
             let Some(member) = current.members.get(id) else { return true };
-            let known = self.followed.members.get(id);
+            let known = self.last_configuration.members.get(id);
             is_before_joining(self.own, current)
                 || known.is_some_and(|known| known.peer_address == member.peer_address)
         });
         // Compare with the members as of the last call, because several changes may have been
         // applied since then.
-        let previous = std::mem::replace(&mut self.followed, current.clone());
-        let mut previous = self.trusted(previous).members;
+        let previous = std::mem::replace(&mut self.last_configuration, current.clone());
+        let mut previous = self.without_untrusted(previous).members;
         previous.retain(|id, _| current.removed.contains(id));
         let until_us = now.mono_us + DEPARTING_US;
         self.departing.extend(previous.into_iter().map(|(id, member)| (id, (member, until_us))));
@@ -110,7 +110,7 @@ impl Membership {
     /// Drops untrusted members from an old configuration. A joining node replays old
     /// configurations. Their members may have been removed long ago, and their keys stolen since,
     /// so it trusts only the members listed in `introduced`.
-    fn trusted(&self, mut configuration: Configuration) -> Configuration {
+    fn without_untrusted(&self, mut configuration: Configuration) -> Configuration {
         let is_old = is_before_joining(self.own, &configuration);
         configuration.members.retain(|id, _| !is_old || self.introduced.contains_key(id));
         configuration
@@ -118,8 +118,8 @@ impl Membership {
 
     /// Returns the nodes that this node may connect to: members, recently removed members, and the
     /// `introduced` nodes, through which it can discover the current members (PITFALLS 113).
-    pub fn reachable(&self, configuration: &Configuration) -> Configuration {
-        let mut reachable = self.trusted(configuration.clone());
+    pub fn reachable_nodes(&self, configuration: &Configuration) -> Configuration {
+        let mut reachable = self.without_untrusted(configuration.clone());
         let introduced =
             self.introduced.iter().filter(|(id, _)| !configuration.removed.contains(id));
         let departing = self.departing.iter().map(|(id, (member, _))| (id, member));
@@ -154,9 +154,9 @@ impl ConsensusThread {
             self.persist_lease();
             self.update_connections();
         }
-        for (id, verdict) in self.consensus.take_outcomes() {
+        for (id, outcome) in self.consensus.take_outcomes() {
             let Some(reply) = self.membership.waiting.remove(&id) else { continue };
-            let result = match verdict {
+            let result = match outcome {
                 ProposalOutcome::Chosen { number, slot } => {
                     Ok(json!({ "configuration": number, "slot": slot.0.to_string() }))
                 }
@@ -171,7 +171,7 @@ impl ConsensusThread {
         }
     }
 
-    pub(crate) fn file_differs(&self) -> Vec<String> {
+    pub(crate) fn lease_setting_mismatches(&self) -> Vec<String> {
         let file = &self.setup.config.behaviour;
         let Some(terms) = self.consensus.configuration().lease_terms else { return Vec::new() };
         let settings = [
@@ -183,7 +183,7 @@ impl ConsensusThread {
     }
 
     /// Describes each listen address whose port differs from the one in the cluster configuration.
-    pub(crate) fn listens_elsewhere(&self) -> Vec<String> {
+    pub(crate) fn listen_address_mismatches(&self) -> Vec<String> {
         let Some(member) = self.consensus.configuration().members.get(&self.setup.identity.id)
         else {
             return Vec::new();
@@ -211,20 +211,20 @@ impl ConsensusThread {
         let number = self.consensus.configuration().number;
         let is_known = self.consensus.replica.working_leader(now).is_some()
             || self.setup.latest_status.started.elapsed() >= CONFIGURATION_KNOWN_AFTER;
-        if !is_known || self.membership.logged_for.replace(number) == Some(number) {
+        if !is_known || self.membership.last_logged_number.replace(number) == Some(number) {
             return;
         }
-        for what in self.file_differs() {
+        for mismatch in self.lease_setting_mismatches() {
             tracing::warn!(
-                "node.toml has {what}. The value in node.toml has no effect. To change the value \
-                 for the whole cluster, run `paxosctl member settings`"
+                "node.toml has {mismatch}. The value in node.toml has no effect. To change the \
+                 value for the whole cluster, run `paxosctl member settings`"
             );
         }
-        for what in self.listens_elsewhere() {
+        for mismatch in self.listen_address_mismatches() {
             tracing::warn!(
                 "this node listens on a different address than the cluster has on record: \
-                 node.toml has {what}. Clients and peers connect to the recorded address, so they \
-                 can reach this node only if a router forwards their connections. To use the \
+                 node.toml has {mismatch}. Clients and peers connect to the recorded address, so \
+                 they can reach this node only if a router forwards their connections. To use the \
                  address in node.toml, set its port in the inventory and run `paxosctl up`. To use \
                  the recorded address, set it in node.toml and restart the node"
             );
@@ -248,7 +248,7 @@ impl ConsensusThread {
 
     fn update_connections(&mut self) {
         let configuration = self.consensus.configuration();
-        let reachable = self.membership.reachable(configuration);
+        let reachable = self.membership.reachable_nodes(configuration);
         if let Err(error) = self.connections.update_members(&reachable) {
             tracing::error!(
                 number = configuration.number,
@@ -309,7 +309,7 @@ impl ConsensusThread {
         Ok(())
     }
 
-    pub(super) fn exported(&self) -> Exported {
+    pub(super) fn export_configuration(&self) -> Exported {
         let configuration = self.consensus.configuration();
         let members = configuration.members.iter().map(|(id, member)| MemberConfig {
             id: id.0,
@@ -366,7 +366,7 @@ mod tests {
         let old = with(1, "10.0.0.2:7380");
         let mut membership = Membership::new(n1, &old, old.clone());
         let reached = |membership: &Membership, configuration: &Configuration| {
-            membership.reachable(configuration).members[&n2].peer_address.clone()
+            membership.reachable_nodes(configuration).members[&n2].peer_address.clone()
         };
         // The administrator's entry for n2 has a different `incarnation`, so it describes a node
         // with a different disk. This node must keep using n2's known address.
@@ -408,7 +408,7 @@ mod tests {
     fn restarted_member_ignores_non_members_in_its_members_file() {
         let file = configuration(0, [(3, "c"), (77, "planted")]);
         let joined = configuration(4, [(3, "c"), (5, "own")]);
-        assert_eq!(Membership::new(NodeId(5), &joined, file).reachable(&joined), joined);
+        assert_eq!(Membership::new(NodeId(5), &joined, file).reachable_nodes(&joined), joined);
     }
 
     /// A malicious leader added n77 to the members file of the new node n5, and n78 to a list that
@@ -421,7 +421,7 @@ mod tests {
         membership.introduced.insert(NodeId(78), Member::default());
         let mut reachable = |configuration, leader: Option<u32>| {
             let has_changed = membership.follow(Now::default(), configuration, leader.map(NodeId));
-            (has_changed, membership.reachable(configuration).members.len())
+            (has_changed, membership.reachable_nodes(configuration).members.len())
         };
         assert_eq!(reachable(&file, Some(3)), (false, 3), "n5 has not joined yet");
         assert_eq!(reachable(&joined, None), (true, 4), "n3 may have been replaced since");
@@ -443,7 +443,7 @@ mod tests {
             (configuration(4, [(1, "newest"), (4, "d"), (6, "own")]), "1=newest 4=d 5=e 6=own"),
         ] {
             assert!(membership.follow(Now::default(), &old, None));
-            let reachable = membership.reachable(&old).members;
+            let reachable = membership.reachable_nodes(&old).members;
             let text =
                 |(id, member): (&NodeId, &Member)| format!("{}={}", id.0, member.peer_address);
             assert_eq!(reachable.iter().map(text).collect::<Vec<_>>().join(" "), expected);

@@ -19,7 +19,7 @@ thread_local! {
 }
 
 /// Called by the runtime whenever its thread wakes from idle.
-pub fn woke_up() {
+pub fn record_thread_wake() {
     WOKE_US.set(clock::mono_us());
 }
 
@@ -42,19 +42,23 @@ impl ConsensusThread {
         // Measure from when the tick was due, because a thread that is starved of CPU also wakes up
         // late.
         let due_us = ended_us.max(WOKE_US.get().min(tick_due_us));
-        self.tracker.load_meter.note(ends_us, ends_us.saturating_sub(due_us), worked_us);
+        self.tracker.load_meter.record_iteration(
+            ends_us,
+            ends_us.saturating_sub(due_us),
+            worked_us,
+        );
         self.metrics.loop_seconds.observe(seconds(took_us));
-        let most_work = &self.metrics.loop_cpu_time_max;
-        most_work.set(most_work.get().max(seconds(worked_us)));
+        let cpu_time_max = &self.metrics.loop_cpu_time_max;
+        cpu_time_max.set(cpu_time_max.get().max(seconds(worked_us)));
         if took_us >= SLOW_ITERATION_US {
-            let because = match worked_us < took_us / 2 {
+            let cause = match worked_us < took_us / 2 {
                 true => ": it spent most of that time waiting for a CPU or for the disk",
                 false => "",
             };
             tracing::warn!(
                 took_ms = took_us / 1_000,
                 worked_ms = worked_us / 1_000,
-                "the consensus thread was slow, which delayed clients and peers{because}"
+                "the consensus thread was slow, which delayed clients and peers{cause}"
             );
         }
     }

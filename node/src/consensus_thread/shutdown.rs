@@ -71,9 +71,9 @@ impl NodeShutdown {
         consensus: &mut Consensus,
         now: Now,
     ) -> Option<Result<NodeId, TransferRejection>> {
-        let leads = consensus.replica.leading().is_some()
+        let is_leader = consensus.replica.leading().is_some()
             && !consensus.replica.is_transferring_leadership();
-        if self.deadline_us.is_none() || !self.awaits_leader || !leads {
+        if self.deadline_us.is_none() || !self.awaits_leader || !is_leader {
             return None;
         }
         match consensus.transfer_leadership(now, None) {
@@ -111,28 +111,31 @@ impl NodeShutdown {
     /// Returns true if this node is stopping and the cluster can continue without it. The node
     /// should then not be reelected, and its peers should not rely on its vote.
     pub fn declines_leadership(&self, consensus: &Consensus, now: Now) -> bool {
-        self.deadline_us.is_some() && other_leads(consensus) && others_form_quorum(consensus, now)
+        self.deadline_us.is_some()
+            && another_node_leads(consensus)
+            && others_form_quorum(consensus, now)
     }
 
     /// Returns true if a stopping node no longer has to wait for a new leader.
-    pub fn is_over(&self, consensus: &Consensus, now: Now) -> bool {
+    pub fn is_transfer_wait_over(&self, consensus: &Consensus, now: Now) -> bool {
         self.deadline_us.is_some_and(|deadline_us| {
-            !self.awaits_leader || other_leads(consensus) || now.mono_us >= deadline_us
+            !self.awaits_leader || another_node_leads(consensus) || now.mono_us >= deadline_us
         })
     }
 }
 
-fn other_leads(consensus: &Consensus) -> bool {
+fn another_node_leads(consensus: &Consensus) -> bool {
     let replica = &consensus.replica;
     replica.leader().is_some_and(|leader| leader != replica.id())
 }
 
 fn others_form_quorum(consensus: &Consensus, now: Now) -> bool {
     let configuration = consensus.configuration();
-    let is_able =
+    let is_available_voter =
         |peer: &PeerView| configuration.is_voter(peer.node) && peer.connected && peer.can_accept;
-    let able = consensus.replica.peer_views(now).iter().filter(|peer| is_able(peer)).count();
-    able >= configuration.quorum_size()
+    let available_voters =
+        consensus.replica.peer_views(now).iter().filter(|peer| is_available_voter(peer)).count();
+    available_voters >= configuration.quorum_size()
 }
 
 impl ConsensusThread {
@@ -159,7 +162,9 @@ impl ConsensusThread {
     /// Returns true once a graceful shutdown is complete. Tells the data thread to disconnect its
     /// clients, and waits until it has done so or times out. Call this on every tick.
     pub(super) fn has_shut_down(&mut self, now: Now) -> bool {
-        if self.shutdown.removed_by.is_none() && !self.shutdown.is_over(&self.consensus, now) {
+        if self.shutdown.removed_by.is_none()
+            && !self.shutdown.is_transfer_wait_over(&self.consensus, now)
+        {
             return false;
         }
         let since_us = *self.shutdown.closing_since_us.get_or_insert_with(|| {
@@ -186,50 +191,54 @@ impl ConsensusThread {
         let running = 1 + replica.peer_views(now).iter().filter(|peer| peer.connected).count();
         // Even without a running majority, wait until all delivered slots are applied: a peer may
         // have sent its hash for one of them before it stopped.
-        let is_possible = running > consensus.configuration().members.len() / 2
+        let can_confirm = running > consensus.configuration().members.len() / 2
             || consensus.first_unapplied() < consensus.first_undelivered();
         consensus.confirmed_slot() >= last_slot
-            || !is_possible
+            || !can_confirm
             || self.shutdown.removed_by.is_some()
     }
 
     /// Returns an error if the node must stop immediately, without sending anything more: its disk
     /// failed, it is fenced, or it has diverged.
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
-        let twin = || self.consensus.has_duplicate_process().then(|| DUPLICATE_PROCESS.to_owned());
-        if let Some(reason) = self.connections.fence_reason().or_else(twin) {
+        let duplicate_process =
+            || self.consensus.has_duplicate_process().then(|| DUPLICATE_PROCESS.to_owned());
+        if let Some(reason) = self.connections.fence_reason().or_else(duplicate_process) {
             bail!(lockout::fence(
                 &self.setup.scrubber.data_dir(),
                 &self.setup.config.name,
                 &reason
             ));
         }
-        let of_journal = self.log_writer.state.failure();
-        if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
+        let journal_failure = self.log_writer.state.failure();
+        if let Some(failure) = journal_failure.or_else(|| self.snapshots.failure.clone()) {
             let what = "the disk failed, so its contents are unknown; stopping this node";
             return Err(anyhow!(failure).context(what));
         }
-        if let Some(differs) = self.consensus.replay.failure() {
-            bail!(differs);
+        if let Some(mismatch) = self.consensus.replay.failure() {
+            bail!(mismatch);
         }
-        let own = || (self.setup.config.name.clone(), self.setup.config.data_dir.clone());
+        let name_and_data_dir =
+            || (self.setup.config.name.clone(), self.setup.config.data_dir.clone());
         if let Some(divergence) = self.consensus.divergence.diverged() {
-            let ((name, data_dir), contradiction) = (own(), divergence.to_string());
+            let ((name, data_dir), contradiction) = (name_and_data_dir(), divergence.to_string());
             bail!(LockoutError::Diverged { name, data_dir, contradiction });
         }
         if let Some(divergence) = self.consensus.divergence.expired_dispute(now.mono_us) {
-            let ((name, data_dir), contradiction) = (own(), divergence.to_string());
+            let ((name, data_dir), contradiction) = (name_and_data_dir(), divergence.to_string());
             // If a peer ran on a stale disk, this node may hold the only copy of the writes that
             // the peer lost. Prevent a restart, because a snapshot from the diverged nodes could
             // then overwrite that copy.
-            if let Some(copy) = self.peer_with_stale_disk() {
-                let contradiction = format!("{copy} ran on a stale disk, and {contradiction}");
+            if let Some(stale_peer) = self.peer_with_stale_disk() {
+                let contradiction =
+                    format!("{stale_peer} ran on a stale disk, and {contradiction}");
                 let confirmed = self.consensus.first_undelivered().previous();
-                let mark = Diverged { release: binary::RELEASE.clone(), confirmed, contradiction };
-                if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
+                let lockout_record =
+                    Diverged { release: binary::RELEASE.clone(), confirmed, contradiction };
+                if let Err(error) = lockout_record.write(&self.setup.scrubber.data_dir()) {
                     tracing::error!(%error, "cannot record the divergence on disk; do not restart this node");
                 }
-                return Err(mark.into_error(&data_dir, &name));
+                return Err(lockout_record.into_error(&data_dir, &name));
             }
             bail!(LockoutError::Disputed { name, data_dir, contradiction });
         }
@@ -238,16 +247,21 @@ impl ConsensusThread {
 
     /// Returns the name of a member that this node rejected because of a stale disk.
     fn peer_with_stale_disk(&self) -> Option<String> {
-        let is_copy = |id: &&NodeId| {
+        let has_stale_disk = |id: &&NodeId| {
             matches!(self.connections.disk_rejection(**id), Some((_, Some(StaleDisk::Peer))))
         };
-        self.consensus.configuration().members.keys().find(is_copy).map(|id| self.member_name(*id))
+        self.consensus
+            .configuration()
+            .members
+            .keys()
+            .find(has_stale_disk)
+            .map(|id| self.member_name(*id))
     }
 
     /// Fsyncs the last records of a node that has not failed. Returns an error unless the node was
     /// asked to stop or was removed from the cluster.
     pub(super) async fn finish(&mut self) -> Result<()> {
-        self.consensus.want_marker();
+        self.consensus.request_marker();
         self.run_consensus(&mut Effects::default());
         self.log_writer.finish();
         let data_dir = &self.setup.scrubber.data_dir();
@@ -277,12 +291,12 @@ impl ConsensusThread {
         else {
             return failure;
         };
-        let mark = Diverged {
+        let lockout_record = Diverged {
             release: binary::RELEASE.clone(),
             confirmed: self.consensus.confirmed_slot().min(divergence.slot.previous()),
             contradiction: divergence.to_string(),
         };
-        if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
+        if let Err(error) = lockout_record.write(&self.setup.scrubber.data_dir()) {
             return failure.context(format!(
                 "this node must not be restarted, but could not record that on disk ({error}): do \
                  not start it manually"

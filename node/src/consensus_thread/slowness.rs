@@ -8,7 +8,7 @@ use super::ConsensusThread;
 use crate::os::clock;
 
 impl ConsensusThread {
-    pub(super) fn report_work(&mut self) {
+    pub(super) fn report_resource_usage(&mut self) {
         let members = self.consensus.configuration().members.keys();
         let peers = members.filter_map(|id| self.connections.counters(*id));
         let peer_bytes: u64 =

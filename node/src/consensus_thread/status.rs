@@ -104,7 +104,7 @@ impl ConsensusThread {
             install_blocker: self.snapshots.install_blocker(),
             has_lost_data,
             isolation,
-            rejected: self.rejected(),
+            rejected: self.rejected_peers(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),
             disk_free_bytes: disk_bytes(|disk| disk.f_bavail),
             disk_total_bytes: disk_bytes(|disk| disk.f_blocks),
@@ -122,7 +122,7 @@ impl ConsensusThread {
             loop_load: self.tracker.load_meter.load(),
             quorum_rtt_us: replica.quorum_round_trip_us(),
             resignation: self.tracker.resignation.filter(|_| replica.has_resigned(now)),
-            insecure: self.insecure(),
+            insecure: self.insecure_settings(),
             certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),
             store_version_newest: replica.store_version_newest(),
@@ -132,8 +132,8 @@ impl ConsensusThread {
                 .snapshots
                 .store_version_on_disk(&self.consensus)
                 .max(crate::settings::store_versions().oldest),
-            file_differs: self.file_differs(),
-            listens_elsewhere: self.listens_elsewhere(),
+            file_differs: self.lease_setting_mismatches(),
+            listens_elsewhere: self.listen_address_mismatches(),
             time_ms: now.wall_ms,
             // The HTTP thread fills in the remaining fields when it serves the status.
             ..NodeStatus::default()
@@ -205,7 +205,7 @@ impl ConsensusThread {
                     && self
                         .snapshots
                         .peers_causing_throttle()
-                        .any(|slowed_for| slowed_for == peer.node),
+                        .any(|lagging_peer| lagging_peer == peer.node),
             }
         });
         peers.collect()
@@ -235,7 +235,7 @@ impl ConsensusThread {
         }
     }
 
-    fn rejected(&self) -> Vec<status::RejectedPeer> {
+    fn rejected_peers(&self) -> Vec<status::RejectedPeer> {
         let members = &self.consensus.configuration().members;
         let rejected = members.iter().filter_map(|(id, member)| {
             let (name, (why, stale_disk)) =
@@ -257,7 +257,7 @@ impl ConsensusThread {
     }
 
     /// Returns the settings that disable a security feature.
-    fn insecure(&self) -> Vec<String> {
+    fn insecure_settings(&self) -> Vec<String> {
         let security = &self.setup.config.security;
         let words = [
             (security.peers == config::PeerSecurity::Plain, NodeStatus::PLAIN_PEERS),

@@ -63,7 +63,7 @@ impl SingleNode {
         let identity = identity::load(&config).expect("load");
         let process =
             identity::next_process(&config.data_dir, identity.owner()).expect("next process");
-        identity::count_process(&config.data_dir, identity.owner(), &process)
+        identity::persist_start_count(&config.data_dir, identity.owner(), &process)
             .expect("count the start");
         let member = Member {
             incarnation: identity.incarnation,
@@ -83,7 +83,7 @@ impl SingleNode {
         let settings = settings::settings(&config.behaviour, identity.id, process.nonce);
         let (known, on_disk) = (configuration.clone(), OnDisk::default());
         let replica = Replica::start(settings, known, on_disk, now, &mut output);
-        let loaded = RestoredState::nothing(configuration.clone());
+        let loaded = RestoredState::empty(configuration.clone());
         let own = ProcessId { start: process.starts, nonce: process.nonce };
         let engine = Engine::new(replica, loaded, config.behaviour.clone(), own, output, now);
 

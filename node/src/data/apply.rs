@@ -71,7 +71,7 @@ impl CurrentCommand {
     /// Returns the error for a write or a transaction that was not executed.
     fn rejection(&self, text: &str) -> Reply {
         match self.kind() {
-            Some(RequestKind::Exec(_)) => Transaction::discarded(text),
+            Some(RequestKind::Exec(_)) => Transaction::discard_error(text),
             _ => Reply::error(text.to_owned()),
         }
     }
@@ -83,7 +83,7 @@ impl Data {
         if let Some(ValidEntry { head, batches }) = entry {
             let metrics = self.clients.statistics.metrics.as_ref();
             let _timer = metrics.map(|it| it.apply_seconds.start_timer());
-            self.choose_recording();
+            self.configure_key_recording();
             let applying = self.store.begin_entry(EntryMetadata {
                 slot: slot.0,
                 stamp_ms: rule!(ApplyUsesLogTime, head.stamp_ms, instead_of = now.wall_ms),
@@ -110,7 +110,7 @@ impl Data {
 
     fn limit_reply_cache(&mut self) {
         let unused_bytes = rule!(CachedRepliesUseFreeDataMemory, self.store.unused_bytes());
-        self.reply_cache.limit(unused_bytes, &mut self.clients.table.memory);
+        self.reply_cache.enforce_limit(unused_bytes, &mut self.clients.table.memory);
     }
 
     /// Removes this node's oldest batch, which the store is about to execute, and returns its
@@ -128,12 +128,12 @@ impl Data {
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
         let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
         let wall_ms = applying.time_ms.saturating_add_signed(self.store.behind_ms());
-        let mut ahead = self.store.benefits_from_prefetch().then(|| batch.commands());
+        let mut lookahead = self.store.benefits_from_prefetch().then(|| batch.commands());
         for index in 0.. {
-            if let Some(ahead) = &mut ahead
+            if let Some(lookahead) = &mut lookahead
                 && (index as usize).is_multiple_of(PREFETCH_BATCH_SIZE)
             {
-                let next = ahead.take(PREFETCH_BATCH_SIZE);
+                let next = lookahead.take(PREFETCH_BATCH_SIZE);
                 self.store.prefetch(next.map(|it| (it.mode.db, LogCommand::peek(it.command))));
             }
             while let Some(BatchedRequest { id, kind: RequestKind::Read(read) }) =
@@ -191,20 +191,22 @@ impl Data {
         match applied {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
-                if log.flushed().is_some() || self.clients.statistics.activity.is_slow(&log) {
+                if log.flushed_databases().is_some()
+                    || self.clients.statistics.activity.is_slow(&log)
+                {
                     self.log_write(current.origin, command, &log);
                 }
                 // For a direct (non-gateway) client, the log does not record whether the command
                 // may block, so check that here.
-                let sleeps = current.chunk.is_none()
+                let is_asleep = current.chunk.is_none()
                     && self.blocking.sleep_if_empty(
                         &mut self.clients,
                         &self.store,
                         id,
                         &self.reply,
                     );
-                match sleeps {
-                    true => self.choose_recording(),
+                match is_asleep {
+                    true => self.configure_key_recording(),
                     false => self.reply_from_log(current, Op::Write, log),
                 }
                 self.propagate_changes(current.client_id());
@@ -232,7 +234,7 @@ impl Data {
             Applied::EmptyAttempt(pop) => {
                 self.note_write(current, pop);
                 self.blocking.sleep(&mut self.clients, &self.store, id);
-                self.choose_recording();
+                self.configure_key_recording();
                 self.propagate_changes(current.client_id());
             }
             Applied::Postponed(write, seed) => self.postpone(current, write, seed),
@@ -304,7 +306,7 @@ impl Data {
         let kind = WriteKind {
             user: user.to_owned(),
             command: String::from_utf8_lossy(command.name()).to_uppercase(),
-            flushed: log.flushed(),
+            flushed: log.flushed_databases(),
         };
         self.write_logging.add(kind, log.took_us(), origin.applying.slot);
     }
@@ -428,7 +430,7 @@ impl Data {
             return self.clients.complete(id, &Reply::error(TOO_MANY_UNREAD_REPLIES));
         }
         let read_keys = rule!(ReadInBatchIsTracked, log.take_read_keys());
-        self.clients.executed(id.client_id, log);
+        self.clients.record_stats(id.client_id, log);
         self.counts.reads_served += 1;
         self.clients.complete_written(id, &mut self.reply);
         self.trackers.track(&mut self.clients.table, id.client_id, read_keys, None);

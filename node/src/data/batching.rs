@@ -18,7 +18,7 @@ use crate::log::batch::{BatchBuilder, Mode};
 pub(super) const STEPS_MAX: usize = 2 * 1024;
 /// A batch with this many commands is sent without waiting for more. With larger batches, the nodes
 /// would work one after another instead of in parallel.
-const GATHERED_MAX: usize = 64;
+const GATHERED_COMMANDS_MAX: usize = 64;
 /// A batch waits for more requests only if the previous batch completed within this time. Between
 /// distant nodes, waiting would add a second round trip to each write.
 const GATHER_US_MAX: u64 = 10_000;
@@ -130,7 +130,7 @@ impl Batches {
 
     /// Adds the count and cost of the last chunk's remaining commands (all but its first) to the
     /// open batch's totals.
-    pub(super) fn add_further(&mut self, count: usize, steps: usize) {
+    pub(super) fn add_further_commands(&mut self, count: usize, steps: usize) {
         self.open.further_count += count;
         self.open.steps += steps;
     }
@@ -176,7 +176,8 @@ impl Batches {
     /// batch is in flight.
     fn should_wait_for_more(&self) -> bool {
         let in_flight = self.sent.iter().map(Contents::command_count).sum::<usize>();
-        self.last_took_us < GATHER_US_MAX && self.open.command_count() < GATHERED_MAX.min(in_flight)
+        self.last_took_us < GATHER_US_MAX
+            && self.open.command_count() < GATHERED_COMMANDS_MAX.min(in_flight)
     }
 
     pub(super) fn sent_count(&self) -> usize {

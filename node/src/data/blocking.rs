@@ -89,7 +89,7 @@ impl Blocking {
 
     /// Whether a pop that was woken by this client's write is still in progress.
     pub(super) fn has_pops_woken_by(&self, id: ClientId) -> bool {
-        self.waiters.is_cause(id)
+        self.waiters.has_waiters_woken_by(id)
     }
 
     /// Returns when the next command timeout or wake-up timer expires.
@@ -155,7 +155,7 @@ impl Blocking {
             return false;
         }
         let is_awaited = |awaited| self.waiters.has_queue_for(awaited);
-        let has_older = self.has_queues() && store.awaited(pop).into_iter().any(is_awaited);
+        let has_older = self.has_queues() && store.awaited_keys(pop).into_iter().any(is_awaited);
         !has_older && !store.would_wait(pop, store.time_ms())
     }
 
@@ -230,11 +230,11 @@ impl Blocking {
         store: &Store,
         id: RequestId,
     ) -> bool {
-        let sleeps = self.waiters.get(id).is_some_and(|waiter| waiter.is_in_queues());
-        if sleeps {
+        let should_sleep = self.waiters.get(id).is_some_and(|waiter| waiter.is_in_queues());
+        if should_sleep {
             self.sleep(clients, store, id);
         }
-        sleeps
+        should_sleep
     }
 
     /// Puts a blocking command to sleep if the store found nothing for it. Returns false if `reply`
@@ -252,11 +252,11 @@ impl Blocking {
             instead_of = reply.is_null()
                 || self.waiters.get(id).is_some_and(|it| it.deadline_us <= clients.table.now_us)
         );
-        let sleeps = has_nothing && self.waiters.get(id).is_some();
-        if sleeps {
+        let should_sleep = has_nothing && self.waiters.get(id).is_some();
+        if should_sleep {
             self.sleep(clients, store, id);
         }
-        sleeps
+        should_sleep
     }
 
     pub(super) fn sleep(&mut self, clients: &mut Clients, store: &Store, id: RequestId) {
@@ -305,9 +305,9 @@ impl Blocking {
             return;
         }
         let origin = other_node.map_or(Origin::ThisNode, Origin::Other);
-        let has_lost = reply_bytes <= NULL_BYTES_MAX;
-        for awaited in store.awaited(BlockingCall { spec, db, command }) {
-            if self.fairness.note_pop(awaited, origin, has_lost) {
+        let found_nothing = reply_bytes <= NULL_BYTES_MAX;
+        for awaited in store.awaited_keys(BlockingCall { spec, db, command }) {
+            if self.fairness.note_pop(awaited, origin, found_nothing) {
                 self.touched_keys.entry(awaited.key).or_default();
             }
         }
@@ -343,12 +343,12 @@ impl Blocking {
 
     /// Wakes the sleeping commands whose keys are ready, and replies to the ones that timed out.
     /// Returns false if no command was woken. `store` is `None` while the store is dropped.
-    /// `write_us` is the latency of the last write.
+    /// `write_latency_us` is the latency of the last write.
     pub(super) fn wake_waiters(
         &mut self,
         clients: &mut Clients,
         store: Option<&Store>,
-        write_us: u64,
+        write_latency_us: u64,
     ) -> bool {
         self.remove_completed_waiters(clients);
         while let Some(key) = self.alarms.take_due(clients.table.now_us) {
@@ -359,7 +359,8 @@ impl Blocking {
             && let Some((key, cause)) = self.touched_keys.pop_first()
         {
             let now_us = clients.table.now_us;
-            let is_delayed = |awaited| self.fairness.delays_wake_up(awaited, now_us, write_us);
+            let is_delayed =
+                |awaited| self.fairness.delays_wake_up(awaited, now_us, write_latency_us);
             let woken = self.waiters.woken_by(key, store, self.alarms.log_ms(now_us), is_delayed);
             self.alarms.set(key, woken.alarm_ms);
             for (id, error) in woken.clients {
@@ -412,7 +413,7 @@ impl Blocking {
             true => log.note_failed(spec.label(), (db, command)),
             false => log.note(spec.label(), (db, command)),
         }
-        clients.executed(id, log);
+        clients.record_stats(id, log);
         clients.set_blocked(request, false);
         clients.complete(request, reply);
         self.remove_completed_waiters(clients);

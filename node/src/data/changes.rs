@@ -28,7 +28,7 @@ impl Data {
                 .get(id.client_id)
                 .is_some_and(|it| it.may_cache_reply(id.sequence))
         {
-            log.list_read_keys();
+            log.track_read_keys();
         }
         log
     }
@@ -37,7 +37,7 @@ impl Data {
     /// here.
     pub(super) fn count_execution(&mut self, node: NodeId, id: RequestId, log: CallLog) {
         match self.clients.table.get(id.client_id) {
-            Some(_) => self.clients.executed(id.client_id, log),
+            Some(_) => self.clients.record_stats(id.client_id, log),
             None => self.clients.statistics.activity.add(log, Caller::Node(node.0)),
         }
     }
@@ -53,7 +53,7 @@ impl Data {
     }
 
     /// Configures the store to record only as much about changed keys as this node's clients need.
-    pub(super) fn choose_recording(&mut self) {
+    pub(super) fn configure_key_recording(&mut self) {
         self.store.record_changed_keys(
             match (self.trackers.is_empty(), self.blocking.has_queues()) {
                 (false, _) => Recording::IdsAndNames,

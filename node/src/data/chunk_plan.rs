@@ -59,11 +59,11 @@ impl Data {
         let (mode, may_sleep) = (client.mode(id.sequence), client.is_exclusive(id.sequence));
         // A transaction that contains `SELECT` ends the chunk, because the database of later
         // commands depends on whether the transaction is executed.
-        let selects = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
+        let has_select = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
         let is_alone = may_sleep
             || self.batches.has_begun(id)
             || client.has_one_shot_mode(id.sequence)
-            || rule!(TransactionWithSelectEndsChunk, selects);
+            || rule!(TransactionWithSelectEndsChunk, has_select);
         let offered: &[u8] = if is_alone { &[] } else { &chunk.further };
         let (logged, further) = self.choose_blocks(client, mode, offered, first.bytes);
         let kind = client.chunk_kind(id.sequence);
@@ -113,7 +113,7 @@ impl Data {
         };
         let (mut further, mut logged) = (Cost::default(), Vec::with_capacity(offered.len()));
         for block in reader.read(offered) {
-            let end = logged.len() + size_of::<u32>() + block.logged().encoded().len();
+            let end = logged.len() + size_of::<u32>() + block.log_command().encoded().len();
             let bytes = ChunkHead::OVERHEAD_BYTES + first_bytes + end;
             let is_full = further.steps >= STEPS_MAX
                 || further.reply_bytes >= store::CHUNK_LIMITS.reply_bytes_max;
@@ -128,7 +128,7 @@ impl Data {
             further.steps += 1 + cost.steps;
             further.reply_bytes += cost.reply_bytes;
             further.may_grow |= cost.may_grow;
-            put_word(&mut logged, block.logged().encoded());
+            put_word(&mut logged, block.log_command().encoded());
         }
         (logged, further)
     }
@@ -136,7 +136,7 @@ impl Data {
     /// Estimates the cost of a block (a command or a complete transaction). Returns `None` if the
     /// chunk must end before this block.
     fn cost_of(&self, mode: Mode, block: &Block<'_>, is_shared: bool) -> Option<Cost> {
-        let command = block.logged();
+        let command = block.log_command();
         let steps = argument_steps(command.len(), command.encoded().len());
         let is_at_memory_limit = self.clients.table.memory.is_reached();
         let disks_are_full = self.consensus_status.disks_are_full;

@@ -210,7 +210,7 @@ impl Clients {
 
     /// Records command statistics for a client's request. If the request is retried, call this only
     /// for the last attempt.
-    pub(super) fn executed(&mut self, id: ClientId, log: CallLog) {
+    pub(super) fn record_stats(&mut self, id: ClientId, log: CallLog) {
         if let Some(limit) = log.rejection() {
             self.statistics.count_rejection(limit);
         }
@@ -220,10 +220,10 @@ impl Clients {
     }
 
     /// Updates the statistics for a command that the store does not execute, such as `WATCH`.
-    pub(super) fn executed_locally(&mut self, id: ClientId, call: Call<'_>) {
+    pub(super) fn record_local_stats(&mut self, id: ClientId, call: Call<'_>) {
         let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
         log.note(call.spec.label(), (db, call.command));
-        self.executed(id, log);
+        self.record_stats(id, log);
     }
 
     /// Adds a new request to a connection. Returns `None` if the connection no longer exists.
@@ -285,7 +285,7 @@ impl Clients {
 
     /// Reserves memory for the expected reply. Call this when a read or a transaction joins a
     /// batch.
-    pub(super) fn expect_value(&mut self, id: RequestId, reply_bytes: usize) {
+    pub(super) fn reserve_reply_memory(&mut self, id: RequestId, reply_bytes: usize) {
         self.table.memory.allows_one_reply &= self.table.has_memory_for_short_reply(id.client_id);
         self.set_stage(id, Stage::ValueInBatch, reply_bytes);
     }
@@ -310,7 +310,7 @@ impl Clients {
     fn finish_uncounted(&mut self, id: RequestId, complete: impl FnOnce(&mut Client)) {
         let was_exclusive = self.table.add_output(id.client_id, |client| {
             client.forget_chunk(id.sequence);
-            client.postponement.take_if(|(of, _)| *of == id.sequence);
+            client.postponement.take_if(|(sequence, _)| *sequence == id.sequence);
             complete(client);
             client.exclusive.take_if(|exclusive| *exclusive == id.sequence).is_some()
         });
@@ -340,7 +340,7 @@ impl Clients {
         let now_us = self.table.now_us;
         self.table.change(id.client_id, |client| {
             client.connection.is_blocked = is_blocked;
-            client.restart_request(id.sequence, now_us);
+            client.reset_arrival_time(id.sequence, now_us);
         });
     }
 
@@ -379,7 +379,7 @@ impl Clients {
 
     /// Call this if a `WATCH` fails. The next `EXEC` then aborts, because the node would not notice
     /// changes to those keys.
-    pub(super) fn watch_failed(&mut self, id: ClientId) {
+    pub(super) fn mark_watch_failed(&mut self, id: ClientId) {
         self.table.update(id, |client| client.watches.failed = true);
     }
 
@@ -389,7 +389,7 @@ impl Clients {
         let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
         Transaction::record_multi(&log, db);
         Transaction::record_exec(&log, db);
-        self.executed(id, log);
+        self.record_stats(id, log);
     }
 
     pub(super) fn check_invariants(&self) {

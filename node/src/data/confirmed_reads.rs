@@ -76,7 +76,7 @@ impl Data {
             let mode = client.mode(read.id.sequence);
             let has_value = read.command.as_ref().is_some_and(|command| command.spec.is_read());
             let wait = if read.retry_after == Some(self.first_unapplied) {
-                self.to_consensus.wants_mark = true;
+                self.to_consensus.wants_time_mark = true;
                 Some(Wait::TimeMark)
             } else if quantum_bytes == 0 || *bytes_left == 0 {
                 Some(Wait::Turn)
@@ -115,21 +115,21 @@ impl Data {
                     1
                 }
             };
-            let spent = STEP_REPLY_BYTES * steps.max(1);
-            quantum_bytes = quantum_bytes.saturating_sub(spent);
-            *bytes_left = bytes_left.saturating_sub(spent);
+            let spent_bytes = STEP_REPLY_BYTES * steps.max(1);
+            quantum_bytes = quantum_bytes.saturating_sub(spent_bytes);
+            *bytes_left = bytes_left.saturating_sub(spent_bytes);
         }
     }
 
     /// Returns the time and random seed for a read. The time determines which keys have expired.
-    pub(super) fn reading(&mut self, clock_ms: u64) -> Reading {
+    pub(super) fn new_read_context(&mut self, clock_ms: u64) -> Reading {
         Reading { clock_ms: clock_ms.max(self.store.time_ms()), seed: self.random.next_u64() }
     }
 
     /// Serves a read, unless it turns out to be too long for the data thread. Returns its cost in
     /// steps (units of work), including the cost of the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
-        let reading = self.reading(read.clock_ms);
+        let reading = self.new_read_context(read.clock_ms);
         let Some(call) = read.command.as_ref().map(OwnedCommand::call) else {
             self.end_barrier(read.id, None);
             return Ok(1);
@@ -190,7 +190,7 @@ impl Data {
         if !self.blocking.sleep_if_empty(&mut self.clients, &self.store, read.id, reply) {
             let read_keys = log.take_read_keys();
             self.counts.add_read(read.path);
-            self.clients.executed(read.id.client_id, log);
+            self.clients.record_stats(read.id.client_id, log);
             self.clients.complete_written(read.id, reply);
             let old = (below < self.first_unapplied).then_some((&self.store, below));
             self.trackers.track(&mut self.clients.table, read.id.client_id, read_keys, old);
@@ -209,7 +209,7 @@ impl Data {
         let added_bytes: usize = keys.clone().map(|key| key.len() + REQUEST_BYTES).sum();
         if self.clients.table.get(id).is_some_and(|it| it.watches.bytes + added_bytes > bytes_max) {
             self.clients.statistics.count_rejection(Limit::Size);
-            self.clients.watch_failed(id);
+            self.clients.mark_watch_failed(id);
             let rejection = format!("ERR the watched keys are {}", longer_than(bytes_max));
             return Ok(Reply::error(rejection));
         }

@@ -62,26 +62,26 @@ impl Data {
         if let Err(reason) = dispatched {
             self.counts.held[reason as usize] += 1;
             let request = ClientRequest::Command(call.into_owned());
-            self.clients.hold(HeldRequest { id, request, counted: Some(reason) });
+            self.clients.hold(HeldRequest { id, request, counted_reason: Some(reason) });
         }
     }
 
     /// Dispatches a new request, or queues it if it cannot run yet.
     pub(super) fn begin(&mut self, id: RequestId, request: ClientRequest) {
-        let mut held = HeldRequest { id, request, counted: None };
-        if self.attempt(&mut held).is_err() {
+        let mut held = HeldRequest { id, request, counted_reason: None };
+        if self.try_dispatch(&mut held).is_err() {
             self.clients.hold(held);
         }
     }
 
     /// Tries to dispatch a request that is not in any queue. On error, the caller must queue it for
     /// a retry.
-    pub(super) fn attempt(&mut self, held: &mut HeldRequest) -> Result<(), Hold> {
+    pub(super) fn try_dispatch(&mut self, held: &mut HeldRequest) -> Result<(), Hold> {
         self.collect_watches(held);
         let (id, request) = (held.id, &mut held.request);
         self.dispatch(id, move |data, client| data.route(id, client, request)).inspect_err(
             |&reason| {
-                if held.counted.replace(reason) != Some(reason) {
+                if held.counted_reason.replace(reason) != Some(reason) {
                     self.counts.held[reason as usize] += 1;
                 }
             },
@@ -126,13 +126,13 @@ impl Data {
                     false => RequestKind::Write,
                 };
                 batches.add_request(id, kind, argument_steps(call.command.len(), call.len_bytes()));
-                batches.add_further(further.count, further.steps);
+                batches.add_further_commands(further.count, further.steps);
             }
             Route::Blocks(ChunkPlan { head, further }) => {
                 batches.add_command(mode, &[head.as_command().encoded()], further.may_grow);
                 clients.set_stage(id, Stage::InBatch, further.reply_bytes);
                 batches.add_request(id, RequestKind::Blocks, 0);
-                batches.add_further(further.count, further.steps);
+                batches.add_further_commands(further.count, further.steps);
             }
             Route::DeclineChunk => clients.decline_chunk(id),
             Route::Session(action) => {
@@ -150,7 +150,7 @@ impl Data {
                     rule!(RejectedTransactionRetriesAlone, chunk.further.may_grow && !may_grow);
                 let may_grow = may_grow || chunk.further.may_grow;
                 batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
-                clients.expect_value(id, chunk.further.reply_bytes);
+                clients.reserve_reply_memory(id, chunk.further.reply_bytes);
                 // `bytes` includes the precomputed replies to queued commands such as `ECHO`,
                 // because they stay in memory with the batch.
                 let steps = argument_steps(exec.queue.word_count, exec.queue.bytes);
@@ -159,10 +159,10 @@ impl Data {
                 }
                 let kind = RequestKind::Exec(std::mem::take(exec));
                 batches.add_request(id, kind, steps);
-                batches.add_further(chunk.further.count, chunk.further.steps);
+                batches.add_further_commands(chunk.further.count, chunk.further.steps);
             }
             Route::ReadInBatch { call, steps, reply_bytes } => {
-                clients.expect_value(id, reply_bytes);
+                clients.reserve_reply_memory(id, reply_bytes);
                 let steps = steps.max(argument_steps(call.command.len(), call.len_bytes()));
                 batches.add_request(id, RequestKind::Read(call.into_owned()), steps);
             }
@@ -171,7 +171,8 @@ impl Data {
                 self.reads.add(id, call);
             }
             Route::Subscription(call, change) => {
-                self.pubsub.request(clients, batches, id, call, change, bytes_max);
+                self.pubsub
+                    .request_subscription_change(clients, batches, id, call, change, bytes_max);
             }
             Route::Resume(resume) => self.pubsub.request_resume(clients, batches, id, resume),
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),
@@ -191,7 +192,7 @@ impl Data {
             }
             Route::Redirect { reply, is_watch } => {
                 if is_watch {
-                    clients.watch_failed(id.client_id);
+                    clients.mark_watch_failed(id.client_id);
                 }
                 clients.complete(id, &reply);
             }

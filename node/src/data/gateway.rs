@@ -37,7 +37,7 @@ pub struct Profile {
 
 impl Data {
     /// Processes a `GATEWAY` command.
-    pub(super) fn gateway_request(&mut self, id: ClientId, command: Command<'_>) {
+    pub(super) fn handle_gateway_request(&mut self, id: ClientId, command: Command<'_>) {
         let Some(client) = self.clients.table.get_mut(id) else { return };
         let is_short = command.encoded().len() <= REQUEST_BYTES_MAX;
         let Some(request) = is_short.then(|| Request::read(command)).flatten() else {
@@ -47,11 +47,11 @@ impl Data {
             Request::Status { version, .. } | Request::Upstream { version, .. }
                 if !(1..=VERSION).contains(&version) =>
             {
-                let why = format!(
+                let reason = format!(
                     "this node has version {VERSION} of the gateway protocol, not {version}: \
                      use the paxosctl of the cluster's release, or update the cluster first"
                 );
-                self.reject_gateway(id, &why);
+                self.reject_gateway(id, &reason);
             }
             Request::Status { with_commands, .. } => {
                 let status = self.status(with_commands);
@@ -64,7 +64,7 @@ impl Data {
                 client.connection.become_upstream(kind);
             }
             _ if !client.connection.is_upstream() => self.reject(id, &Reply::error(INVALID)),
-            Request::BreakWatch => self.clients.watch_failed(id),
+            Request::BreakWatch => self.clients.mark_watch_failed(id),
             Request::Open(_)
             | Request::Settle(_)
             | Request::SettlePart { .. }
@@ -118,8 +118,8 @@ impl Data {
 
     /// Rejects a gateway with a plain RESP error, not wrapped in a frame, and closes the
     /// connection. The commands that follow the request are not executed.
-    fn reject_gateway(&mut self, id: ClientId, why: &str) {
-        self.clients.reply_protocol_error(id, format!("-ERR {why}\r\n").as_bytes());
+    fn reject_gateway(&mut self, id: ClientId, reason: &str) {
+        self.clients.reply_protocol_error(id, format!("-ERR {reason}\r\n").as_bytes());
     }
 
     fn status(&self, with_commands: bool) -> Status {

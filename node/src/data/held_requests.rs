@@ -19,7 +19,7 @@ impl Data {
                 break;
             }
             let Some((client_id, mut requests)) = self.clients.remove_next_held() else { break };
-            while requests.front_mut().is_some_and(|held| self.attempt(held).is_ok()) {
+            while requests.front_mut().is_some_and(|held| self.try_dispatch(held).is_ok()) {
                 requests.pop_front();
             }
             self.clients.put_back(client_id, requests);
@@ -104,7 +104,7 @@ impl Data {
             }
             ClientRequest::Command(command) => {
                 if command.call().is_watch() {
-                    self.clients.watch_failed(id.client_id);
+                    self.clients.mark_watch_failed(id.client_id);
                 }
             }
             ClientRequest::Session(_) | ClientRequest::Resume(_) | ClientRequest::Blocks => {}

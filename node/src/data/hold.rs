@@ -86,14 +86,16 @@ impl Hold {
     /// Returns the error for a request that is rejected while waiting for this reason.
     pub(super) fn rejection(self, service: Service) -> Reply {
         const OVERLOADED: &str = "TRYAGAIN The cluster is overloaded, the command was not executed";
-        let why = match service.not_ready_reason() {
-            Some(why) => why,
+        let reason = match service.not_ready_reason() {
+            Some(reason) => reason,
             None if self == Hold::NoLeader && !service.leads() => {
                 "The leader does not answer this node"
             }
             None => return Reply::error(OVERLOADED),
         };
-        Reply::error(format!("CLUSTERDOWN {why}, the command was not executed: use another node"))
+        Reply::error(format!(
+            "CLUSTERDOWN {reason}, the command was not executed: use another node"
+        ))
     }
 }
 

@@ -39,7 +39,7 @@ impl NameIndex {
     }
 
     pub(super) fn entry_count(&self) -> usize {
-        self.by_client.values().map(|own| own.names.len()).sum()
+        self.by_client.values().map(|client_names| client_names.names.len()).sum()
     }
 
     pub(super) fn clients(&self) -> impl Iterator<Item = ClientId> {
@@ -51,19 +51,23 @@ impl NameIndex {
     }
 
     pub(super) fn names_of(&self, id: ClientId) -> impl Iterator<Item = &[u8]> {
-        self.by_client.get(&id).into_iter().flat_map(|own| &own.names).map(|name| &name[..])
+        self.by_client
+            .get(&id)
+            .into_iter()
+            .flat_map(|client_names| &client_names.names)
+            .map(|name| &name[..])
     }
 
     pub(super) fn count_of(&self, id: ClientId) -> usize {
-        self.by_client.get(&id).map_or(0, |own| own.names.len())
+        self.by_client.get(&id).map_or(0, |client_names| client_names.names.len())
     }
 
     pub(super) fn bytes_of(&self, id: ClientId) -> usize {
-        self.by_client.get(&id).map_or(0, |own| own.bytes)
+        self.by_client.get(&id).map_or(0, |client_names| client_names.bytes)
     }
 
     pub(super) fn has(&self, id: ClientId, name: &[u8]) -> bool {
-        self.by_client.get(&id).is_some_and(|own| own.names.contains(name))
+        self.by_client.get(&id).is_some_and(|client_names| client_names.names.contains(name))
     }
 
     /// Returns the next name in sort order, wrapping around after the last.
@@ -95,20 +99,20 @@ impl NameIndex {
         if self.has(id, name) {
             return;
         }
-        let (own, name) = (self.by_client.entry(id).or_default(), Name::from(name));
-        own.bytes += entry_bytes(&name);
+        let (client_names, name) = (self.by_client.entry(id).or_default(), Name::from(name));
+        client_names.bytes += entry_bytes(&name);
         self.bytes += entry_bytes(&name);
-        own.names.insert(Name::clone(&name));
+        client_names.names.insert(Name::clone(&name));
         self.by_name.entry(name).or_default().insert(id);
     }
 
     pub(super) fn remove(&mut self, id: ClientId, name: &[u8]) {
-        let Some(own) = self.by_client.get_mut(&id) else { return };
-        if !own.names.remove(name) {
+        let Some(client_names) = self.by_client.get_mut(&id) else { return };
+        if !client_names.names.remove(name) {
             return;
         }
-        own.bytes -= entry_bytes(name);
-        if own.names.is_empty() {
+        client_names.bytes -= entry_bytes(name);
+        if client_names.names.is_empty() {
             self.by_client.remove(&id);
         }
         self.remove_from_name(id, name);
@@ -156,15 +160,20 @@ mod tests {
         let names = ["", "a", "aa", "aab", "ab", "abb", "b", "bb"];
         for chosen in 0..1 << names.len() {
             let is_chosen = |position: &usize| chosen >> position & 1 == 1;
-            let own = Vec::from_iter((0..names.len()).filter(is_chosen).map(|it| names[it]));
+            let client_names =
+                Vec::from_iter((0..names.len()).filter(is_chosen).map(|it| names[it]));
             let mut index = NameIndex::default();
-            for name in &own {
+            for name in &client_names {
                 index.add(ClientId(1), name.as_bytes());
             }
             for text in ["", "a", "aabb", "aba", "abb", "ba", "c"] {
-                let expected = own.iter().rev().filter(|name| text.starts_with(**name));
+                let expected = client_names.iter().rev().filter(|name| text.starts_with(**name));
                 let expected = Vec::from_iter(expected.map(|name| Name::from(name.as_bytes())));
-                assert_eq!(index.prefixes_of(text.as_bytes()), expected, "{text} in {own:?}");
+                assert_eq!(
+                    index.prefixes_of(text.as_bytes()),
+                    expected,
+                    "{text} in {client_names:?}"
+                );
             }
         }
     }

@@ -120,7 +120,7 @@ impl PubSub {
     /// Handles a command such as `SUBSCRIBE` by adding a subscriber-count update to the open batch.
     /// Replies immediately if no update is needed or allowed. `bytes_max` limits the memory used by
     /// the client's subscriptions.
-    pub(super) fn request(
+    pub(super) fn request_subscription_change(
         &mut self,
         clients: &mut Clients,
         batches: &mut Batches,
@@ -158,7 +158,7 @@ impl PubSub {
         if names.is_empty() {
             return self.change_subscriptions(clients, id, call, change);
         }
-        let mut update = SubscriberUpdate::new(self.resets_counts(batches));
+        let mut update = SubscriberUpdate::new(self.must_reset_counts(batches));
         names.into_iter().for_each(|name| update.push(change, name));
         if let Err(error) = check_size(&clients.statistics, &update) {
             return clients.complete(id, &error);
@@ -166,7 +166,7 @@ impl PubSub {
         clients.set_stage(id, Stage::InBatch, 0);
         rule!(
             SubscriptionBeginsAtApply,
-            self.log_update(
+            self.propose_update(
                 &clients.table,
                 batches,
                 id,
@@ -174,20 +174,20 @@ impl PubSub {
                 UpdateCause::Command(call.into_owned())
             ),
             instead_of = {
-                self.log_update(&clients.table, batches, NO_CLIENT, &update, UpdateCause::Node);
+                self.propose_update(&clients.table, batches, NO_CLIENT, &update, UpdateCause::Node);
                 self.change_subscriptions(clients, id, call, change);
             }
         );
     }
 
     /// Whether the next update must first reset this node's subscriber counts to zero.
-    fn resets_counts(&self, batches: &Batches) -> bool {
+    fn must_reset_counts(&self, batches: &Batches) -> bool {
         // A node without subscribers has not been renewing its lease, so it has to start afresh.
         let is_idle = !self.has_subscribers() && self.departed.is_empty() && !batches.has_updates();
         !self.has_logged_counts || is_idle
     }
 
-    fn log_update(
+    fn propose_update(
         &mut self,
         clients: &ClientTable,
         batches: &mut Batches,
@@ -214,13 +214,13 @@ impl PubSub {
         if !is_due || batches.is_full() {
             return;
         }
-        let mut update = SubscriberUpdate::new(self.resets_counts(batches));
+        let mut update = SubscriberUpdate::new(self.must_reset_counts(batches));
         while update.as_command().encoded().len() < LARGE_BYTES
             && let Some((topic, name)) = self.departed.pop_front()
         {
             update.push(SubscriptionChange { topic, subscribes: false }, &name);
         }
-        self.log_update(clients, batches, NO_CLIENT, &update, UpdateCause::Node);
+        self.propose_update(clients, batches, NO_CLIENT, &update, UpdateCause::Node);
     }
 
     /// Completes the request behind a subscriber-count update, once the store has applied that
@@ -302,7 +302,7 @@ impl PubSub {
             confirm(subscribers, Some(name));
         }
         self.count_subscriptions(&mut clients.table, client_id);
-        clients.executed_locally(client_id, call);
+        clients.record_local_stats(client_id, call);
         rule!(SubscriptionHasPosition, self.send_position(&mut clients.table, client_id));
         clients.complete_with_push(id, &confirmations.into_bytes());
     }
@@ -381,8 +381,8 @@ impl PubSub {
         }
         // If this node's lease has expired, the store did not count its subscribers when these
         // messages were published.
-        let has_ended = store.time_ms() >= self.lease_end_ms;
-        if rule!(NoMessageAfterExpiredLease, has_ended) && self.has_subscribers() {
+        let has_lease_expired = store.time_ms() >= self.lease_end_ms;
+        if rule!(NoMessageAfterExpiredLease, has_lease_expired) && self.has_subscribers() {
             self.close_subscribers(clients, LEASE_EXPIRED);
         }
         if rule!(LostMessagesAreGap, has_gap) {

@@ -151,6 +151,6 @@ impl PendingReads {
                 })
         };
         let oldest_round = self.in_rounds.values().filter(|it| !it.is_empty()).take(1).flatten();
-        oldest_round.chain(self.confirmed.past_deadline()).any(is_overdue)
+        oldest_round.chain(self.confirmed.waiting_for_timestamp()).any(is_overdue)
     }
 }

@@ -88,7 +88,7 @@ impl ChunkReplies {
         }
         let is_long = self.reply_bytes >= CHUNK_LIMITS.reply_bytes_max;
         let frames = if is_long { &mut self.long } else { &mut self.short };
-        let reply = if self.head.is_muted { b"" } else { reply.in_one_piece() };
+        let reply = if self.head.is_muted { b"" } else { reply.make_contiguous() };
         // Reserve room for the header too, to avoid a second allocation.
         frames.reserve(size_of::<u64>() + reply.len());
         Frame::Executed(reply).put(frames);
@@ -134,14 +134,14 @@ impl ReplyCache {
         Some(pieces)
     }
 
-    /// Replaces a session's cached reply frames. Call [`ReplyCache::limit`] afterward.
+    /// Replaces a session's cached reply frames. Call [`ReplyCache::enforce_limit`] afterward.
     pub(super) fn insert(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
         assert!(
             replies.reply_count > 0,
             "{id:?} was executed but has no reply, so its gateway would resend it"
         );
-        let kept = CacheEntry {
+        let entry = CacheEntry {
             number: id.number,
             second: self.second,
             index: self.chunk_count,
@@ -150,15 +150,15 @@ impl ReplyCache {
             long: (!replies.long.is_empty()).then(|| memory.share(replies.long)),
         };
         self.chunk_count += 1;
-        self.bytes += kept.bytes();
-        if let Some(previous) = self.by_session.insert(id.session, kept) {
+        self.bytes += entry.bytes();
+        if let Some(previous) = self.by_session.insert(id.session, entry) {
             self.bytes -= previous.bytes();
         }
     }
 
     pub(super) fn forget(&mut self, id: SessionId) {
-        if let Some(kept) = self.by_session.remove(&id) {
-            self.bytes -= kept.bytes();
+        if let Some(entry) = self.by_session.remove(&id) {
+            self.bytes -= entry.bytes();
         }
     }
 
@@ -168,16 +168,16 @@ impl ReplyCache {
         if now_us >= self.next_second_us {
             self.next_second_us = now_us + 1_000_000;
             self.second += 1;
-            let is_old = |(_, kept): &(_, &CacheEntry)| kept.second + TTL_SECONDS < self.second;
+            let is_old = |(_, entry): &(_, &CacheEntry)| entry.second + TTL_SECONDS < self.second;
             for id in Vec::from_iter(self.by_session.iter().filter(is_old).map(|(id, _)| *id)) {
                 self.forget(id);
             }
         }
-        self.limit(self.unused_bytes, memory);
+        self.enforce_limit(self.unused_bytes, memory);
     }
 
     /// Enforces the size limit. Call this when the data or the cache has grown.
-    pub(super) fn limit(&mut self, unused_bytes: usize, memory: &mut MemoryLimit) {
+    pub(super) fn enforce_limit(&mut self, unused_bytes: usize, memory: &mut MemoryLimit) {
         self.unused_bytes = unused_bytes;
         let bytes_max = self.bytes_max(memory);
         // Evict only once the limit is exceeded by a margin. This keeps evictions rare, because
@@ -194,16 +194,16 @@ impl ReplyCache {
     /// arrive within one second.
     fn evict(&mut self, bytes_max: usize) {
         let chunk_count = self.chunk_count;
-        let weight = |kept: &CacheEntry| kept.bytes() as u64 * (chunk_count - kept.index);
+        let weight = |entry: &CacheEntry| entry.bytes() as u64 * (chunk_count - entry.index);
         let mut heap =
             BinaryHeap::from_iter(self.by_session.iter().map(|(id, it)| (weight(it), *id)));
         while self.bytes > bytes_max
             && let Some((_, id)) = heap.pop()
         {
-            let kept = self.by_session.get_mut(&id).expect("the heap contains each session once");
-            if let Some(long) = kept.long.take() {
+            let entry = self.by_session.get_mut(&id).expect("the heap contains each session once");
+            if let Some(long) = entry.long.take() {
                 self.bytes -= long.as_slice().len();
-                heap.push((weight(kept), id));
+                heap.push((weight(entry), id));
             } else {
                 self.forget(id);
             }
@@ -262,20 +262,20 @@ mod tests {
 
     #[test]
     fn long_replies_evict_only_older_long_ones_and_all_expire_after_a_minute() {
-        let (mut kept, mut memory) = (ReplyCache::default(), MemoryLimit::default());
+        let (mut entry, mut memory) = (ReplyCache::default(), MemoryLimit::default());
         memory.limit_bytes(4 << 20);
-        kept.insert(replies(0, 1_000), &memory);
+        entry.insert(replies(0, 1_000), &memory);
         for second in 1..=TTL_SECONDS {
-            kept.insert(replies(second, 1 << 20), &memory);
-            kept.tick(second * 1_000_000, &mut memory);
-            let knows = |session, indexes| kept.get(chunk(session), indexes, &memory).is_some();
+            entry.insert(replies(second, 1 << 20), &memory);
+            entry.tick(second * 1_000_000, &mut memory);
+            let knows = |session, indexes| entry.get(chunk(session), indexes, &memory).is_some();
             assert!(knows(0, 0..9) && knows(second, 0..9) && knows(1, 1..2));
             assert_eq!(knows(1, 0..1), second == 1);
             assert_eq!(memory.bytes(), 1_000 + (1 << 20));
         }
         for second in TTL_SECONDS..=2 * TTL_SECONDS {
-            kept.tick(second * 1_000_000, &mut memory);
+            entry.tick(second * 1_000_000, &mut memory);
         }
-        assert_eq!((kept.bytes, memory.bytes()), (0, 0));
+        assert_eq!((entry.bytes, memory.bytes()), (0, 0));
     }
 }

@@ -31,7 +31,7 @@ impl Data {
         }
         if command.name() == gateway::NAME {
             self.clients.set_time(now);
-            self.gateway_request(id, command);
+            self.handle_gateway_request(id, command);
             return None;
         }
         self.process(now, id, command, rule!(RejectionWaitsForCurrentUsers, true))
@@ -107,7 +107,7 @@ impl Data {
         if rule!(UpstreamWritesOnlyInChunks, is_unnumbered_upstream_write(client, spec)) {
             self.clients.table.close_after_replies(id);
         } else if let Handler::Transaction(step) = spec.handler {
-            self.transact(id, step, call);
+            self.handle_transaction_command(id, step, call);
         } else if client.queue.is_some() && !is_never_queued {
             return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = commands::validate(spec, command) {
@@ -163,6 +163,6 @@ impl Data {
 /// write is not allowed, because it could be executed twice if the gateway resent it.
 fn is_unnumbered_upstream_write(client: &Client, spec: &Spec) -> bool {
     let is_exec = matches!(spec.handler, Handler::Transaction(TransactionStep::Exec));
-    let writes = if client.queue.is_some() { is_exec } else { spec.is_write() };
-    client.connection.is_upstream() && writes && client.announced_chunk().is_none()
+    let is_write = if client.queue.is_some() { is_exec } else { spec.is_write() };
+    client.connection.is_upstream() && is_write && client.announced_chunk().is_none()
 }

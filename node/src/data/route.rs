@@ -122,7 +122,7 @@ impl Data {
                 self.check_exclusive(id, client, call.len_bytes())?;
                 Ok(Route::Subscription(call, change))
             }
-            None if self.redirects(client) => {
+            None if self.should_redirect(client) => {
                 self.route_to_leader(|| call.hash_slot().unwrap_or(0), call.is_watch())
             }
             None if client.is_exclusive(id.sequence) => self.route_blocking(id, client, call),
@@ -163,7 +163,7 @@ impl Data {
     }
 
     /// Checks whether a batch can accept another request whose reply may be long.
-    fn check_value(&self, id: RequestId, client: &Client) -> Result<(), Hold> {
+    fn check_room_for_reply(&self, id: RequestId, client: &Client) -> Result<(), Hold> {
         hold_if(!client.has_room_for_value(), Hold::EarlierWrite)?;
         hold_if(!self.clients.table.has_memory_for_value(id.client_id), Hold::ClientMemory)
     }
@@ -201,7 +201,7 @@ impl Data {
         hold_if(call.spec.runs_script, Hold::EarlierWrite)?;
         hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
         self.check_write(id, client, 0)?;
-        self.check_value(id, client)?;
+        self.check_room_for_reply(id, client)?;
         let estimate = self.estimate_read(client.mode(id.sequence), call.command);
         let (steps, reply_bytes) = estimate.ok_or(Hold::EarlierWrite)?;
         Ok(Route::ReadInBatch { call, steps, reply_bytes })
@@ -226,14 +226,14 @@ impl Data {
         if exec.has_failed_watch() || !exec.needs_log_entry() {
             return Ok(Route::LocalExec(exec));
         }
-        if self.redirects(client) {
+        if self.should_redirect(client) {
             return self.route_to_leader(|| exec.hash_slot(), false);
         }
         self.check_write(id, client, exec.len_bytes())?;
         // A large transaction does not wait for free memory, because the memory it holds is freed
         // only by executing it.
         if exec.len_bytes() <= LARGE_BYTES && !self.batches.has_begun(id) {
-            self.check_value(id, client)?;
+            self.check_room_for_reply(id, client)?;
         }
         let (head, mode) = (exec.log_command_head(), client.mode(id.sequence));
         let parts = [head.as_command().encoded(), &exec.queue.data];
@@ -243,7 +243,7 @@ impl Data {
         if parts[0].len() + parts[1].len() > total_bytes_max(bytes_max) {
             let longer = longer_than(bytes_max);
             let reason = format!("the transaction, together with its watched keys, is {longer}");
-            return Ok(Route::Reject(Limit::Size, Transaction::discarded(&reason)));
+            return Ok(Route::Reject(Limit::Size, Transaction::discard_error(&reason)));
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {
@@ -253,14 +253,14 @@ impl Data {
                 Route::Exec { exec, chunk, head, may_grow }
             }
             Err(limit) => {
-                Route::Reject(limit, Transaction::discarded(&self.store.limit_error(limit)))
+                Route::Reject(limit, Transaction::discard_error(&self.store.limit_error(limit)))
             }
         })
     }
 
     /// Whether this node redirects the client to the leader, as configured by the `redirect`
     /// setting.
-    fn redirects(&self, client: &Client) -> bool {
+    fn should_redirect(&self, client: &Client) -> bool {
         self.behaviour.redirect
             && !self.consensus_status.service.leads()
             && !client.connection.is_upstream()
@@ -268,7 +268,7 @@ impl Data {
 
     fn route_to_leader<'a>(&self, hash_slot: impl FnOnce() -> u16, is_watch: bool) -> Routed<'a> {
         let address = self.consensus_status.redirect_to.as_ref().ok_or(Hold::NoLeader)?;
-        Ok(Route::Redirect { reply: commands::moved(hash_slot(), address), is_watch })
+        Ok(Route::Redirect { reply: commands::moved_error(hash_slot(), address), is_watch })
     }
 }
 

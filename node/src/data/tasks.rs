@@ -73,7 +73,7 @@ impl Data {
         let read = self.reads.confirmed.first_of(id.client_id);
         let command = read.command.clone().expect("a barrier is never long");
         let clock_ms = read.clock_ms;
-        let (reading, log) = (self.reading(clock_ms), Box::new(self.call_log_for(*id)));
+        let (reading, log) = (self.new_read_context(clock_ms), Box::new(self.call_log_for(*id)));
         let mode = self.clients.table.get(id.client_id)?.mode(id.sequence);
         let (store, below) = (self.store.cancellable_copy(cancel), self.first_unapplied);
         let bytes_max = match self.behaviour.clients_bytes_max as usize {

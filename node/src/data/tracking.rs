@@ -95,7 +95,7 @@ impl Trackers {
             }
             None => return,
         }
-        self.count_tracked(clients, id);
+        self.update_tracked_bytes(clients, id);
     }
 
     /// Disconnects all tracking clients and their `REDIRECT` targets.
@@ -115,7 +115,7 @@ impl Trackers {
                 send_invalidation(clients, id, Invalidation::All);
             }
             let tracking = clients.get_mut(id).and_then(|it| it.connection.tracking.take());
-            self.count_tracked(clients, id);
+            self.update_tracked_bytes(clients, id);
             clients.close_after_sent_writes(id);
             if let Some(target) = tracking.and_then(|tracking| tracking.redirect) {
                 clients.close_after_sent_writes(ClientId(target));
@@ -123,7 +123,7 @@ impl Trackers {
         }
     }
 
-    fn count_tracked(&self, clients: &mut ClientTable, id: ClientId) {
+    fn update_tracked_bytes(&self, clients: &mut ClientTable, id: ClientId) {
         let bytes = self.keys.bytes_of(id) + self.prefixes.bytes_of(id);
         clients.update(id, |client| client.tracked_bytes = bytes);
     }
@@ -146,7 +146,7 @@ impl Trackers {
                 self.keys.remove_client(id);
                 send_invalidation(clients, id, Invalidation::All);
             }
-            return self.count_tracked(clients, id);
+            return self.update_tracked_bytes(clients, id);
         }
         for (key, name) in read.ids().zip(read.names()) {
             if old
@@ -158,7 +158,7 @@ impl Trackers {
                 self.keys.add(id, name);
             }
         }
-        self.count_tracked(clients, id);
+        self.update_tracked_bytes(clients, id);
         self.evict_tracked_keys(clients);
     }
 
@@ -183,8 +183,9 @@ impl Trackers {
         if changed.covers_all_keys() {
             return self.invalidate_all(clients);
         }
-        let skips = |id: &ClientId| tracking_of(clients, *id).is_some_and(|it| it.skips_own_writes);
-        let skipped = client.filter(skips);
+        let skips_own_writes =
+            |id: &ClientId| tracking_of(clients, *id).is_some_and(|it| it.skips_own_writes);
+        let skipped = client.filter(skips_own_writes);
         let mut by_prefix = BTreeMap::<Name, BTreeSet<&[u8]>>::new();
         for name in changed.names() {
             self.invalidate_key(clients, name, skipped);
@@ -213,7 +214,7 @@ impl Trackers {
         for id in Vec::from_iter(self.keys.clients_of(name)) {
             if Some(id) != skipped {
                 self.keys.remove(id, name);
-                self.count_tracked(clients, id);
+                self.update_tracked_bytes(clients, id);
                 send_invalidation(clients, id, Invalidation::Keys(&[name]));
             }
         }
@@ -222,7 +223,7 @@ impl Trackers {
     fn invalidate_all(&mut self, clients: &mut ClientTable) {
         self.keys = NameIndex::default();
         for id in self.ids.iter().copied() {
-            self.count_tracked(clients, id);
+            self.update_tracked_bytes(clients, id);
             send_invalidation(clients, id, Invalidation::All);
         }
     }
@@ -237,9 +238,9 @@ fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Inva
     let Some(redirect) = tracking_of(clients, id).map(|tracking| tracking.redirect) else { return };
     let receiver = redirect.map_or(id, ClientId);
     // The target may have logged out with `RESET`.
-    let listens =
+    let is_listening =
         |client: &&Client| !client.is_closing() && !client.connection.is_unauthenticated();
-    let Some(client) = clients.get(receiver).filter(listens) else {
+    let Some(client) = clients.get(receiver).filter(is_listening) else {
         return report_broken_redirect(clients, id);
     };
     let protocol = client.connection.protocol;

@@ -33,7 +33,10 @@ impl Data {
             spec.is_some_and(|spec| matches!(spec.handler, Handler::Transaction(Step::Exec)));
         match reply {
             Reply::Error(text) if is_exec => {
-                self.discard(id, Transaction::discarded(text.strip_prefix("ERR ").unwrap_or(text)));
+                self.discard(
+                    id,
+                    Transaction::discard_error(text.strip_prefix("ERR ").unwrap_or(text)),
+                );
             }
             _ => self.reject(id, reply),
         }
@@ -51,7 +54,7 @@ impl Data {
         self.clients.table.get_mut(id)?.queue.as_mut()
     }
 
-    pub(super) fn transact(&mut self, id: ClientId, step: Step, call: Call<'_>) {
+    pub(super) fn handle_transaction_command(&mut self, id: ClientId, step: Step, call: Call<'_>) {
         let Some(client) = self.clients.table.get_mut(id) else { return };
         let queue = &mut client.queue;
         let error = match (step, queue.is_some()) {
@@ -75,19 +78,19 @@ impl Data {
             (Step::Discard, true) => {
                 let log = self.clients.statistics.activity.call_log();
                 Transaction::record_multi(&log, self.clients.table.selected_db(id));
-                self.clients.executed(id, log);
-                self.clients.executed_locally(id, call);
+                self.clients.record_stats(id, log);
+                self.clients.record_local_stats(id, call);
                 return self.discard(id, Reply::OK);
             }
             (Step::Watch, false) => {
-                self.clients.executed_locally(id, call);
+                self.clients.record_local_stats(id, call);
                 return self.submit_command(id, call);
             }
             // Inside `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys
             // before it executes the queued commands.
             (Step::Unwatch, true) => return self.queue_precomputed(id, Reply::OK),
             (Step::Unwatch, false) => {
-                self.clients.executed_locally(id, call);
+                self.clients.record_local_stats(id, call);
                 return self.discard(id, Reply::OK);
             }
         };

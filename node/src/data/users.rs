@@ -41,8 +41,8 @@ impl Data {
     /// Adds an operator's user management request to the open batch. The request is not treated as
     /// growing the data set, so it works even when disks are full.
     pub fn request_users(&mut self, request: &UsersRequest, responder: UsersReply) {
-        if let Some(why) = self.consensus_status.service.not_ready_reason() {
-            return responder.send(Err(UsersError::TryAgain(why.to_lowercase())));
+        if let Some(reason) = self.consensus_status.service.not_ready_reason() {
+            return responder.send(Err(UsersError::TryAgain(reason.to_lowercase())));
         }
         let command = request.command();
         let encoded = command.as_command().encoded();

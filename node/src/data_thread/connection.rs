@@ -128,7 +128,8 @@ fn start_serving(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let handle = Rc::clone(handle);
     tokio::task::spawn_local(async move {
         let until_closed = async {
-            let ended_here = ConnectionTask::new(&handle, id, &connection).serve().await.is_ok();
+            let is_closed_by_node =
+                ConnectionTask::new(&handle, id, &connection).serve().await.is_ok();
             // If a command was too long, the client sends the rest of it before it reads the error,
             // so the node has to discard those bytes. It discards only a few for an unauthenticated
             // client, whose commands must be short.
@@ -137,7 +138,7 @@ fn start_serving(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
             // Wake the event loop: another client may now get the element that this one was waiting
             // for, and its subscriptions must be removed through the log.
             handle.mailboxes.wake_data.notify_one();
-            if ended_here {
+            if is_closed_by_node {
                 connection.transport.send_close_notify(&connection.stream);
                 sockets::close_gracefully(&connection.stream, CLOSE_TIMEOUT, ignored_bytes_max)
                     .await;
@@ -355,7 +356,7 @@ impl<'a> ConnectionTask<'a> {
                 data.clients.statistics.activity.totals.received_bytes += count as u64;
                 data.clients
                     .table
-                    .received(self.id, self.buffered.len() + self.parser.released_bytes());
+                    .note_received(self.id, self.buffered.len() + self.parser.released_bytes());
             }
         }
         self.has_requests = !self.buffered.is_empty();
@@ -368,7 +369,7 @@ impl<'a> ConnectionTask<'a> {
         self.parser = RequestParser::default();
         self.buffered = BytesMut::new();
         let clients = &mut self.handle.thread.borrow_mut().data.clients.table;
-        clients.received(self.id, 0);
+        clients.note_received(self.id, 0);
         clients.set_missing_bytes(self.id, 0);
         clients.close_after_replies(self.id);
         self.handle.mailboxes.wake_data.notify_one();
@@ -392,11 +393,11 @@ pub(super) fn parse_requests(
         buffered.extend_from_slice(bytes);
     }
     let buffer: &[u8] = if had_buffered { buffered } else { bytes };
-    let (mut consumed, mut stops) = (0, false);
+    let (mut consumed, mut should_stop) = (0, false);
     let commands_before = thread.connections.commands;
     // This loop runs for about a millisecond at most, so reading the clocks once is enough.
     let now = clock::now();
-    while !stops {
+    while !should_stop {
         let limits = thread.request_limits(id);
         match parser.parse(&buffer[consumed..], &limits) {
             Ok(None) => break,
@@ -407,7 +408,7 @@ pub(super) fn parse_requests(
                     thread.command(now, id, request.command);
                     thread.data.has_more_input = false;
                 }
-                stops =
+                should_stop =
                     handle.scheduler.is_interval_over() || !thread.data.clients.table.has_room(id);
                 // Requests after a `QUIT` are not executed.
                 if thread.data.clients.table.get(id).is_none_or(Client::is_ending) {
@@ -441,7 +442,7 @@ pub(super) fn parse_requests(
     }
     // The memory limit counts only received bytes, so `buffered` must not reserve space for bytes
     // that have not arrived.
-    thread.data.clients.table.received(id, buffered.len() + parser.released_bytes());
+    thread.data.clients.table.note_received(id, buffered.len() + parser.released_bytes());
     thread.data.clients.table.set_missing_bytes(id, parser.missing_bytes());
     let requests = thread.connections.commands - commands_before;
     if requests > 0 {
@@ -455,7 +456,7 @@ pub(super) fn parse_requests(
         }
     }
     handle.mailboxes.wake_data.notify_one();
-    stops && !buffered.is_empty()
+    should_stop && !buffered.is_empty()
 }
 
 impl DataThread {
@@ -497,21 +498,21 @@ impl DataThread {
             self.connections.log_failed_auth(id);
         }
         self.data.clients.statistics.activity = activity;
-        let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;
+        let mut should_close = spec.connection_effect == commands::ConnectionEffect::Closes;
         if let Some(client) = self.data.clients.table.get_mut(id) {
             let is_unauthenticated = connection.is_unauthenticated();
             let was_unauthenticated = client.connection.is_unauthenticated();
             client.replace_connection(connection);
             // Close a subscriber that has just authenticated: subscriptions made before
             // authentication would silently miss the messages published through the log.
-            closes |=
+            should_close |=
                 was_unauthenticated && !is_unauthenticated && client.connection.is_subscriber();
             if is_unauthenticated != was_unauthenticated {
                 self.connections.set_unauthenticated(id, is_unauthenticated);
             }
         }
         self.data.send_local_reply(now, id, spec, reply);
-        if closes || killed.contains(&id.0) {
+        if should_close || killed.contains(&id.0) {
             self.data.clients.table.dismiss_after_replies(id);
         }
         if let Some((other, reply)) = unblocked {

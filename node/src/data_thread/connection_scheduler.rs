@@ -92,8 +92,8 @@ impl ConnectionScheduler {
         if last_requests <= FEW_REQUESTS {
             return self.enter().await;
         }
-        let places = self.pipelined.acquire_many(last_requests.min(PIPELINED_MAX)).await;
-        let _places = places.expect("the semaphore is never closed");
+        let queue_permits = self.pipelined.acquire_many(last_requests.min(PIPELINED_MAX)).await;
+        let _queue_permits = queue_permits.expect("the semaphore is never closed");
         self.enter().await
     }
 
@@ -105,13 +105,13 @@ impl ConnectionScheduler {
         source_locks: &[Rc<Mutex<()>>; 2],
     ) -> WorkPermit<'_> {
         let _source_guards = (source_locks[0].lock().await, source_locks[1].lock().await);
-        let place = self.unauthenticated.lock().await;
+        let queue_guard = self.unauthenticated.lock().await;
         let due_at = self.unauthenticated_due_at.get();
         if due_at > Instant::now() + INTERVAL {
             sleep_until(due_at).await;
         }
         let mut permit = self.enter().await;
-        permit.unauthenticated_client = Some((place, Instant::now()));
+        permit.unauthenticated_client = Some((queue_guard, Instant::now()));
         permit
     }
 
@@ -150,9 +150,9 @@ impl WorkPermit<'_> {
 impl Drop for WorkPermit<'_> {
     fn drop(&mut self) {
         if let Some((_, began_at)) = self.unauthenticated_client {
-            let worked = began_at.elapsed().min(self.turn_max);
+            let busy_time = began_at.elapsed().min(self.turn_max);
             let due_at = &self.scheduler.unauthenticated_due_at;
-            due_at.set(due_at.get().max(began_at) + UNAUTHENTICATED_SHARE * worked);
+            due_at.set(due_at.get().max(began_at) + UNAUTHENTICATED_SHARE * busy_time);
         }
         if self.scheduler.is_interval_over() {
             self.scheduler.is_closed.set(true);
@@ -296,11 +296,15 @@ mod tests {
         let test = async {
             let scheduler = Rc::new(ConnectionScheduler::default());
             let done = Rc::new(Cell::new(0));
-            for place in 0..TASKS {
+            for queue_guard in 0..TASKS {
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 tokio::task::spawn_local(async move {
                     let _permit = scheduler.enter().await;
-                    assert_eq!(done.replace(place + 1), place, "tasks run in arrival order");
+                    assert_eq!(
+                        done.replace(queue_guard + 1),
+                        queue_guard,
+                        "tasks run in arrival order"
+                    );
                     tokio::time::advance(INTERVAL).await;
                 });
             }

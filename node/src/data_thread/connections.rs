@@ -86,7 +86,8 @@ impl Connections {
         from: SocketAddr,
         connections_max: u64,
     ) -> Option<TcpStream> {
-        let (count, clients_max) = (self.sockets.len() as u64, descriptors::for_clients());
+        let (count, clients_max) =
+            (self.sockets.len() as u64, descriptors::client_connections_max());
         let limit = if count >= clients_max {
             Some(format!(
                 "{clients_max}, because the node may open only {} files",
@@ -122,10 +123,10 @@ impl Connections {
         is_unauthenticated: bool,
     ) -> Rc<ClientSocket> {
         let address = address.to_canonical();
-        let shared_lock = |at: usize, key: fn(IpAddr) -> IpAddr| {
+        let shared_lock = |index: usize, key: fn(IpAddr) -> IpAddr| {
             let neighbour =
                 self.unauthenticated.values().find(|it| key(it.address) == key(address));
-            neighbour.map(|it| Rc::clone(&it.source_locks[at])).unwrap_or_default()
+            neighbour.map(|it| Rc::clone(&it.source_locks[index])).unwrap_or_default()
         };
         let socket = Rc::new(ClientSocket {
             stream,
@@ -162,13 +163,13 @@ impl Connections {
     }
 
     /// Returns the clients that do not use TLS.
-    pub(super) fn plain(&self) -> impl Iterator<Item = ClientId> {
+    pub(super) fn plaintext_clients(&self) -> impl Iterator<Item = ClientId> {
         self.sockets.iter().filter(|(_, socket)| socket.transport.is_plain()).map(|(id, _)| *id)
     }
 
-    pub(super) fn log_tls_failure(&mut self, socket: &ClientSocket, why: impl Display) {
+    pub(super) fn log_tls_failure(&mut self, socket: &ClientSocket, reason: impl Display) {
         self.log_limiter.log("TLS".to_owned(), |more| {
-            tracing::warn!(client = %socket.address, "TLS failed: {why}; closing the connection{more}");
+            tracing::warn!(client = %socket.address, "TLS failed: {reason}; closing the connection{more}");
         });
     }
 
@@ -214,9 +215,9 @@ impl Connections {
             .filter(|(id, _)| !(spares_heartbeats && self.is_heartbeat(**id)));
         let (ids, all): (Vec<_>, Vec<_>) =
             candidates.map(|(id, it)| (*id, (it.address, it.opened_at))).unzip();
-        let Some(at) = eviction_candidate(&all) else { return false };
-        let socket = Rc::clone(&self.unauthenticated[&ids[at]]);
-        self.close(ids[at]);
+        let Some(index) = eviction_candidate(&all) else { return false };
+        let socket = Rc::clone(&self.unauthenticated[&ids[index]]);
+        self.close(ids[index]);
         socket.abort.notify_one();
         self.log_limiter.log(socket.address.to_string(), |more| {
             tracing::warn!(

@@ -35,7 +35,7 @@ impl DataThread {
     /// connections stay open. If TLS is now required, plaintext connections are closed.
     pub(super) fn replace_tls(&mut self, tls: Option<ClientTls>) {
         self.tls = tls;
-        let plain: Vec<ClientId> = self.connections.plain().collect();
+        let plain: Vec<ClientId> = self.connections.plaintext_clients().collect();
         if self.requires_tls() && !plain.is_empty() {
             tracing::warn!(
                 count = plain.len(),

@@ -54,7 +54,7 @@ impl DataThread {
     /// again, wakes the connections that had stopped reading. Call this in each iteration.
     pub(super) fn enforce_memory_limit(&mut self, now: Now) {
         self.data.clients.table.evict(now.mono_us);
-        if self.data.clients.table.memory.take_relieved() {
+        if self.data.clients.table.memory.take_should_resume_reading() {
             let paused = self.connections.sockets.values().filter(|socket| socket.paused.get());
             paused.for_each(|socket| socket.wake.notify_one());
         }

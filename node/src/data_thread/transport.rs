@@ -128,7 +128,7 @@ impl Transport {
 
     pub(super) fn send_handshake(&self, stream: &TcpStream) -> io::Result<()> {
         let State::Tls(session) = &mut *self.0.borrow_mut() else { return Ok(()) };
-        unless_would_block(session.flush(stream))
+        ignore_would_block(session.flush(stream))
     }
 
     /// Sends `close_notify` to a TLS client, whose library would otherwise report a broken
@@ -158,7 +158,7 @@ impl Session {
             }
             let decrypted = self.decrypt(&buffer[..count]);
             // Send the next part of the handshake, or the alert that explains the error.
-            let sent = unless_would_block(self.flush(stream));
+            let sent = ignore_would_block(self.flush(stream));
             decrypted.and(sent)?;
             if !self.has_unread() {
                 return Err(ErrorKind::WouldBlock.into());
@@ -177,13 +177,15 @@ impl Session {
     fn decrypt(&mut self, mut received: &[u8]) -> io::Result<()> {
         while !received.is_empty() && !self.has_ended {
             let count = self.tls.read_tls(&mut received)?;
-            let state =
-                self.tls.process_new_packets().map_err(|it| invalid(certificate::explain(&it)))?;
+            let state = self
+                .tls
+                .process_new_packets()
+                .map_err(|it| invalid_data(certificate::explain(&it)))?;
             self.has_ended = state.peer_has_closed();
             if self.tls.is_handshaking() {
                 self.handshake_bytes += count;
                 if self.handshake_bytes > HANDSHAKE_BYTES_MAX {
-                    return Err(invalid("the client's handshake is too long"));
+                    return Err(invalid_data("the client's handshake is too long"));
                 }
             }
             let mut reader = self.tls.reader();
@@ -212,14 +214,14 @@ fn read_socket(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(count)
 }
 
-fn unless_would_block(result: io::Result<()>) -> io::Result<()> {
+fn ignore_would_block(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
         result => result,
     }
 }
 
-fn invalid(cause: impl ToString) -> io::Error {
+fn invalid_data(cause: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, cause.to_string())
 }
 

@@ -87,7 +87,7 @@ impl ServerView for NodeView<'_> {
     }
 
     fn connections(&self) -> Vec<ConnectionState> {
-        let clients = self.thread.data.clients.table.listed();
+        let clients = self.thread.data.clients.table.listed_clients();
         let mut connections: Vec<_> = clients.map(Client::copy_connection).collect();
         connections.sort_by_key(|connection| connection.id);
         connections
@@ -113,10 +113,15 @@ impl ServerView for NodeView<'_> {
             user_seconds: usage.user_seconds,
             system_seconds: usage.system_seconds,
             system: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
-            connection_count: data.clients.table.listed().count(),
+            connection_count: data.clients.table.listed_clients().count(),
             blocked_count: data.blocked_count(),
             subscriber_count,
-            watching_count: data.clients.table.listed().filter(|it| it.watches.count() > 0).count(),
+            watching_count: data
+                .clients
+                .table
+                .listed_clients()
+                .filter(|it| it.watches.count() > 0)
+                .count(),
             subscribed_names,
             tracking: data.tracking_stats(),
             clients_bytes: data.clients.table.memory.bytes(),

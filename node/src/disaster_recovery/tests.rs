@@ -6,7 +6,7 @@ use crate::log::entry::Head;
 
 impl Log {
     fn add_salvaged(&mut self, record: Record) {
-        if let Some(record) = salvaged(record) {
+        if let Some(record) = weaken_salvaged_record(record) {
             self.add(record);
         }
     }
@@ -110,7 +110,7 @@ fn entries_after_a_gap_need_the_configuration_in_effect() {
         };
         assert_eq!(merged, MergeReport { below: 12, ..expected });
         assert_eq!(slots(&entries), if is_known { vec![5, 7, 10, 11] } else { vec![5] });
-        let loaded = RestoredState::nothing(Configuration::default());
+        let loaded = RestoredState::empty(Configuration::default());
         let engine = apply((NodeId(1), &Behaviour::default()), loaded, &entries, Slot(12)).unwrap();
         assert_eq!(engine.configuration_in_effect().number, u32::from(is_known));
     }
@@ -219,7 +219,7 @@ fn entries_after_a_gap_continue_the_state_before_it() {
         log.add(Record::Chosen { slot: Slot(slot), value });
     }
     let (entries, merged) = log.decide(Slot(5), 0);
-    let loaded = RestoredState::nothing(Configuration::default());
+    let loaded = RestoredState::empty(Configuration::default());
     let node = (NodeId(1), &Behaviour::default());
     let engine = apply(node, loaded, &entries, Slot(merged.below)).unwrap();
     assert_eq!(engine.first_unapplied(), Slot((1 << 40) + 1));

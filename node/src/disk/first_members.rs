@@ -24,7 +24,10 @@ pub fn read(data_dir: &Path, owner: Owner) -> Result<Members> {
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {name}"))?;
     if rules::rule!(FirstMembersHaveChecksum, text.starts_with(STAMP)) {
         let (_, content) = text.split_once('\n').unwrap_or_default();
-        ensure!(text == stamped(content, owner), "{name} was modified, or belongs to another node");
+        ensure!(
+            text == with_checksum_header(content, owner),
+            "{name} was modified, or belongs to another node"
+        );
     }
     let members = Members::parse(&text, &name)?;
     let cluster = members.cluster_uuid.replace('-', "");
@@ -37,13 +40,14 @@ pub fn read(data_dir: &Path, owner: Owner) -> Result<Members> {
 
 /// Writes the file, unless it already has this content.
 pub fn write(data_dir: &Path, owner: Owner, members: &Members) -> Result<()> {
-    let (path, text) = (data_dir.join(MEMBERS_COPY), stamped(&members.to_toml(), owner));
+    let (path, text) =
+        (data_dir.join(MEMBERS_COPY), with_checksum_header(&members.to_toml(), owner));
     if fs::read_to_string(&path).is_ok_and(|found| found == text) {
         return Ok(());
     }
     write_durably(&path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn stamped(content: &str, owner: Owner) -> String {
+fn with_checksum_header(content: &str, owner: Owner) -> String {
     format!("{STAMP}{owner}, crc32 {:08x}\n{content}", crc32fast::hash(content.as_bytes()))
 }

@@ -92,8 +92,8 @@ impl Process {
     /// Returns the nonce of the run whose start count was `starts`, or `None` if that nonce is no
     /// longer stored.
     pub fn ancestor(&self, starts: u64) -> Option<u64> {
-        let back = usize::try_from(self.starts.checked_sub(starts)?).ok()?;
-        std::iter::once(&self.nonce).chain(&self.previous).nth(back).copied()
+        let runs_ago = usize::try_from(self.starts.checked_sub(starts)?).ok()?;
+        std::iter::once(&self.nonce).chain(&self.previous).nth(runs_ago).copied()
     }
 }
 
@@ -119,10 +119,10 @@ pub struct Unformatted(PathBuf);
 /// Durably writes a new identity to the data directory in `config`, which must be unused.
 pub fn format(config: &NodeConfig) -> Result<Public> {
     let dir = &config.data_dir;
-    let cluster = cluster_of(config)?;
+    let cluster = parse_cluster_uuid(config)?;
     super::create_private(dir)?;
     let private = fs::Permissions::from_mode(0o700);
-    fs::set_permissions(dir, private).with_context(cannot("set mode 0700 on", dir))?;
+    fs::set_permissions(dir, private).with_context(error_context("set mode 0700 on", dir))?;
     ensure_unused(dir)?;
     let identity = Identity {
         cluster,
@@ -138,7 +138,8 @@ pub fn format(config: &NodeConfig) -> Result<Public> {
     let partial = dir.join(PARTIAL);
     write_new(&partial, identity.to_file().as_bytes()).inspect_err(|_| undo_format(dir))?;
     let path = dir.join(IDENTITY);
-    fs::rename(&partial, &path).with_context(cannot("rename the new identity file to", &path))?;
+    fs::rename(&partial, &path)
+        .with_context(error_context("rename the new identity file to", &path))?;
     sync_dir(dir)?;
     if let Some(parent) = dir.parent() {
         // Without this fsync, a power failure could undo the creation of the directory (PITFALLS
@@ -158,16 +159,17 @@ pub(crate) fn undo_format(dir: &Path) {
 
 /// Reads this node's identity and checks that it matches the settings.
 pub fn load(config: &NodeConfig) -> Result<Identity> {
-    let wanted = cluster_of(config)?;
+    let expected = parse_cluster_uuid(config)?;
     let (dir, path) = (&config.data_dir, config.data_dir.join(IDENTITY));
     let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             ensure_not_partly_formatted(dir)?;
             bail!(Unformatted(dir.clone()));
         }
-        file => file.with_context(cannot("open", &path))?,
+        file => file.with_context(error_context("open", &path))?,
     };
-    let mode = file.metadata().with_context(cannot("read the mode of", &path))?.mode() & 0o7777;
+    let mode =
+        file.metadata().with_context(error_context("read the mode of", &path))?.mode() & 0o7777;
     if mode & 0o077 != 0 {
         let path = path.display();
         let message =
@@ -177,22 +179,22 @@ pub fn load(config: &NodeConfig) -> Result<Identity> {
     let mut text = Vec::new();
     file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).map_err(|error| read_error(&path, error))?;
     let identity = decode(&path, &text)?;
-    check_owner(&path, (identity.cluster, identity.id), (wanted, NodeId(config.id)))?;
+    check_owner(&path, (identity.cluster, identity.id), (expected, NodeId(config.id)))?;
     Ok(identity)
 }
 
 pub fn check_owner(
     path: &Path,
     found: (ClusterUuid, NodeId),
-    wanted: (ClusterUuid, NodeId),
+    expected: (ClusterUuid, NodeId),
 ) -> Result<()> {
     let place = |(cluster, id): (ClusterUuid, NodeId)| format!("node {id} of cluster {cluster}");
-    let (path, found, wanted) = (path.display(), place(found), place(wanted));
+    let (path, found, expected) = (path.display(), place(found), place(expected));
     ensure!(
-        found == wanted,
+        found == expected,
         DataDirError {
             reason: Reason::Foreign,
-            cause: format!("{path} belongs to {found}, but the settings are for {wanted}"),
+            cause: format!("{path} belongs to {found}, but the settings are for {expected}"),
             advice: "Check data_dir. If it is correct, move this file elsewhere and run \
                      `paxosctl member rebuild`"
                 .to_owned(),
@@ -201,8 +203,8 @@ pub fn check_owner(
     Ok(())
 }
 
-/// Returns the start count and nonces for the run that is starting. [`count_process`] writes them
-/// to disk later. Call this once per startup, while holding the journal lock.
+/// Returns the start count and nonces for the run that is starting. [`persist_start_count`] writes
+/// them to disk later. Call this once per startup, while holding the journal lock.
 pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
     let path = data_dir.join(STARTS);
     let corrupt = |what: &str| {
@@ -224,7 +226,7 @@ pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
                 bail!(corrupt("it is too short"))
             }
             Err(error) if journal::is_unreadable(&error) => continue,
-            read => read.with_context(cannot("read", &path))?,
+            read => read.with_context(error_context("read", &path))?,
         }
         let is_ours = Owner::decode(&entry[OWNER_OFFSET..]).is_none_or(|found| found == owner);
         entries.extend(decode_starts(&path, &entry)?.filter(|_| is_ours));
@@ -241,18 +243,21 @@ pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
 
 /// Persists the new start count. Call this after loading, so that a failed startup is not counted,
 /// and before the first connection to a peer.
-pub fn count_process(data_dir: &Path, owner: Owner, process: &Process) -> Result<()> {
+pub fn persist_start_count(data_dir: &Path, owner: Owner, process: &Process) -> Result<()> {
     let path = data_dir.join(STARTS);
-    let file = OpenOptions::new().write(true).open(&path).with_context(cannot("open", &path))?;
+    let file =
+        OpenOptions::new().write(true).open(&path).with_context(error_context("open", &path))?;
     // Write the new count to both entries. Otherwise, if the newer entry got corrupted, the older
     // count in the other would make the disk look stale and fence this node. If a write is
     // interrupted, the other entry remains valid. Start with the entry in which release 0.2 left
     // the older count.
-    let places = [process.starts % 2, (process.starts + 1) % 2];
-    for place in rules::rule!(StartCountIsWrittenTwice, &places[..], instead_of = &places[..1]) {
+    let entry_indexes = [process.starts % 2, (process.starts + 1) % 2];
+    for place in
+        rules::rule!(StartCountIsWrittenTwice, &entry_indexes[..], instead_of = &entry_indexes[..1])
+    {
         let entry = encode_starts(process, owner);
-        file.write_all_at(&entry, place * ENTRY_LEN).with_context(cannot("write", &path))?;
-        file.sync_data().with_context(cannot("fsync", &path))?;
+        file.write_all_at(&entry, place * ENTRY_LEN).with_context(error_context("write", &path))?;
+        file.sync_data().with_context(error_context("fsync", &path))?;
     }
     Ok(())
 }
@@ -340,7 +345,7 @@ fn reject_newer(path: &Path, what: &str, found: u64, newest: u64) -> Result<()> 
     Ok(())
 }
 
-fn cluster_of(config: &NodeConfig) -> Result<ClusterUuid> {
+fn parse_cluster_uuid(config: &NodeConfig) -> Result<ClusterUuid> {
     let found = &config.cluster_uuid;
     hex::FromHex::from_hex(found.replace('-', "")).map(ClusterUuid).map_err(|_| {
         anyhow!("invalid cluster_uuid = \"{found}\" in the settings: expected 32 hex digits")
@@ -360,9 +365,12 @@ fn ensure_not_partly_formatted(dir: &Path) -> Result<()> {
 /// Returns an error if the directory contains any file that may belong to a previous node.
 fn ensure_unused(dir: &Path) -> Result<()> {
     ensure_not_partly_formatted(dir)?;
-    for entry in fs::read_dir(dir).with_context(cannot("list", dir))? {
-        let name =
-            entry.with_context(cannot("list", dir))?.file_name().to_string_lossy().into_owned();
+    for entry in fs::read_dir(dir).with_context(error_context("list", dir))? {
+        let name = entry
+            .with_context(error_context("list", dir))?
+            .file_name()
+            .to_string_lossy()
+            .into_owned();
         let is_allowed = ALLOWED_NAMES.contains(&name.as_str())
             || config::is_file_system_entry(&name)
             || ALLOWED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
@@ -381,17 +389,17 @@ fn ensure_unused(dir: &Path) -> Result<()> {
 /// Creates and fsyncs a file. On failure, leaves no file behind.
 fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let mut file = file.with_context(cannot("create", path))?;
+    let mut file = file.with_context(error_context("create", path))?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    written.inspect_err(|_| drop(fs::remove_file(path))).with_context(cannot("write", path))
+    written.inspect_err(|_| drop(fs::remove_file(path))).with_context(error_context("write", path))
 }
 
 fn sync_dir(dir: &Path) -> Result<()> {
-    File::open(dir).and_then(|dir| dir.sync_all()).with_context(cannot("fsync", dir))
+    File::open(dir).and_then(|dir| dir.sync_all()).with_context(error_context("fsync", dir))
 }
 
-fn cannot(doing: &str, path: &Path) -> impl FnOnce() -> String {
-    move || format!("cannot {doing} {}", path.display())
+fn error_context(action: &str, path: &Path) -> impl FnOnce() -> String {
+    move || format!("cannot {action} {}", path.display())
 }
 
 /// Size of an entry in the `starts` file. The two entries are in different disk sectors, so a torn
@@ -421,13 +429,13 @@ fn encode_starts(process: &Process, owner: Owner) -> Vec<u8> {
 /// entry in that case, because its older count must not be reused.
 fn decode_starts(path: &Path, mut entry: &[u8]) -> Result<Option<Process>> {
     let computed = crc32fast::hash(&entry[..STARTS_LEN - 4]);
-    let (process, stated, version, inverted) =
+    let (process, stored_checksum, version, inverted) =
         <(Process, u32, u8, u8)>::deserialize_reader(&mut entry)?;
     if version != !inverted {
         return Ok(None);
     }
     reject_newer(path, "entry version", version.into(), STARTS_VERSION.into())?;
-    Ok((stated == computed).then_some(process))
+    Ok((stored_checksum == computed).then_some(process))
 }
 
 #[cfg(test)]

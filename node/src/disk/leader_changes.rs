@@ -25,10 +25,10 @@ pub fn read(data_dir: &Path, cluster_uuid: &str) -> LeaderChanges {
 /// waits for this file.
 pub fn start_writer(data_dir: &Path, cluster_uuid: String) -> io::Result<Sender<LeaderChanges>> {
     let (sender, received) = mpsc::channel();
-    let held = HeldDir::open(data_dir)?;
+    let dir_handle = HeldDir::open(data_dir)?;
     threads::start_low_priority("leader-changes", move || {
         for changes in received {
-            let data_dir = held.path();
+            let data_dir = dir_handle.path();
             if let Err(error) = write(&data_dir, &cluster_uuid, changes) {
                 tracing::warn!(
                     "cannot write {}, so only the peers will remember this leader change: {error}",
@@ -52,8 +52,10 @@ fn write(data_dir: &Path, cluster_uuid: &str, changes: LeaderChanges) -> io::Res
 /// Encodes the leader change count with a checksum. The checksum also covers the cluster id,
 /// because a count from another cluster would spread to all peers permanently.
 fn encode(changes: LeaderChanges, cluster_uuid: &str) -> Vec<u8> {
-    let checked = borsh::to_vec(&(changes, cluster_uuid)).expect("writing to a Vec cannot fail");
-    borsh::to_vec(&(changes, crc32fast::hash(&checked))).expect("writing to a Vec cannot fail")
+    let checksum_input =
+        borsh::to_vec(&(changes, cluster_uuid)).expect("writing to a Vec cannot fail");
+    borsh::to_vec(&(changes, crc32fast::hash(&checksum_input)))
+        .expect("writing to a Vec cannot fail")
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ pub enum LockoutError {
 /// be read. Returns `Some` if the node diverged under a different release.
 pub fn ensure_may_start(data_dir: &Path, name: &str) -> Result<Option<Diverged>> {
     ensure_not_removed(data_dir)?;
-    if let Some(fenced) = rules::rule!(FenceSurvivesRestart, fenced(data_dir, name)) {
+    if let Some(fenced) = rules::rule!(FenceSurvivesRestart, recorded_fence_error(data_dir, name)) {
         bail!(fenced);
     }
     match Diverged::read(data_dir)? {
@@ -98,7 +98,7 @@ pub fn fence(data_dir: &Path, name: &str, reason: &str) -> DataDirError {
 }
 
 /// If [`fence`] was called for this data directory earlier, returns the same error again.
-fn fenced(data_dir: &Path, name: &str) -> Option<DataDirError> {
+fn recorded_fence_error(data_dir: &Path, name: &str) -> Option<DataDirError> {
     fence_reason(data_dir).map(|reason| fence_error(data_dir, name, &reason))
 }
 

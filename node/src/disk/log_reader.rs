@@ -114,7 +114,7 @@ impl LogReader {
             self.waiting.remove(&read.node);
             // Drop any repeated request that the replica just made for the same node, so that the
             // entries are not sent twice.
-            output.journal_reads.retain(|again| again.node != read.node);
+            output.journal_reads.retain(|request| request.node != read.node);
             match result {
                 Ok(values) => replica.finish_journal_read(now, &read, values, output),
                 Err(error) => {
@@ -137,7 +137,7 @@ impl ReadWorker {
     pub fn start_thread(self, wake: Arc<Notify>) -> std::io::Result<()> {
         let work = move || {
             for read in &self.reads {
-                self.work(read);
+                self.execute_read(read);
                 wake.notify_one();
             }
         };
@@ -147,10 +147,10 @@ impl ReadWorker {
     /// Runs the pending reads on the calling thread, for a simulator. Returns each read and whether
     /// it succeeded.
     pub fn run_pending(&self) -> Vec<(JournalRead, bool)> {
-        self.reads.try_iter().map(|read| (read.clone(), self.work(read))).collect()
+        self.reads.try_iter().map(|read| (read.clone(), self.execute_read(read))).collect()
     }
 
-    fn work(&self, read: JournalRead) -> bool {
+    fn execute_read(&self, read: JournalRead) -> bool {
         let values = self.log.values(&read);
         let is_ok = values.is_ok();
         let _ = self.finished.send((read, values));

@@ -97,13 +97,15 @@ impl SyncState {
     pub fn admits(&self, message: &Message, replica: &Replica) -> bool {
         match message {
             Message::Accept { .. } | Message::Chosen { .. } if self.is_blocked() => false,
-            Message::AcceptHeld { .. } => !self.is_blocked() && !self.is_behind(),
+            Message::AcceptHeld { .. } => !self.is_blocked() && !self.is_backlog_full(),
             // A `Prepare` needs memory too: its reply contains log entries, and stays queued until
             // the promise is fsynced. A `Promise` carries log entries that this node must write.
             Message::Accept { .. }
             | Message::Chosen { .. }
             | Message::Prepare { .. }
-            | Message::Promise { .. } => !self.is_behind() && self.fits(message, replica),
+            | Message::Promise { .. } => {
+                !self.is_backlog_full() && self.has_space_for(message, replica)
+            }
             _ => true,
         }
     }
@@ -116,7 +118,7 @@ impl SyncState {
     ///
     /// A candidate receives its missing values in `Promise` messages. Without space for them it
     /// cannot become leader, and a node that is missing fewer values must take over instead.
-    fn fits(&self, message: &Message, replica: &Replica) -> bool {
+    fn has_space_for(&self, message: &Message, replica: &Replica) -> bool {
         if !self.is_full() {
             return true;
         }
@@ -142,7 +144,7 @@ impl SyncState {
         fits
     }
 
-    fn is_behind(&self) -> bool {
+    fn is_backlog_full(&self) -> bool {
         self.unsynced_bytes() >= *self.unsynced_bytes_max.get().unwrap_or(&UNSYNCED_BYTES_MAX)
     }
 
@@ -158,11 +160,11 @@ impl SyncState {
     pub fn add_unsynced(&self, bytes: u64, now_us: u64) {
         self.unsynced_bytes.fetch_add(bytes, Relaxed);
         self.admitted_bytes.store(0, Relaxed);
-        self.begin(now_us);
+        self.start_sync_timer(now_us);
     }
 
     /// Starts timing how long records wait for their fsync, unless older records are still waiting.
-    pub fn begin(&self, now_us: u64) {
+    pub fn start_sync_timer(&self, now_us: u64) {
         if self.unsynced_since_us.compare_exchange(0, now_us, Relaxed, Relaxed).is_ok() {
             self.measured_bytes.store(self.unsynced_bytes(), Relaxed);
         }
@@ -174,22 +176,22 @@ impl SyncState {
         self.blocked.store(true, Relaxed);
     }
 
-    /// Updates this state after a write. `waiting` is true if more records are pending.
-    pub fn settle(&self, settled: &SyncOutcome, waiting: bool, now_us: u64) {
-        self.full.store(settled.full, Relaxed);
-        self.blocked.store(settled.waits_for_space, Relaxed);
+    /// Updates this state after a write. `has_pending` is true if more records are pending.
+    pub fn settle(&self, outcome: &SyncOutcome, has_pending: bool, now_us: u64) {
+        self.full.store(outcome.full, Relaxed);
+        self.blocked.store(outcome.waits_for_space, Relaxed);
         let unsynced_bytes = self.unsynced_bytes.load(Relaxed);
-        assert!(settled.synced_bytes <= unsynced_bytes, "more bytes were synced than submitted");
-        self.unsynced_bytes.fetch_sub(settled.synced_bytes, Relaxed);
-        if !settled.waits_for_space {
+        assert!(outcome.synced_bytes <= unsynced_bytes, "more bytes were synced than submitted");
+        self.unsynced_bytes.fetch_sub(outcome.synced_bytes, Relaxed);
+        if !outcome.waits_for_space {
             self.unsynced_since_us.store(0, Relaxed);
         }
-        // If records are still waiting for disk space, `begin` keeps their start time, so that the
-        // node notices when they have waited too long.
-        if waiting {
-            self.begin(now_us);
+        // If records are still waiting for disk space, `start_sync_timer` keeps their start time,
+        // so that the node notices when they have waited too long.
+        if has_pending {
+            self.start_sync_timer(now_us);
         }
-        if let Some(position) = settled.synced {
+        if let Some(position) = outcome.synced {
             self.synced.store(position.0, Relaxed);
         }
     }
@@ -303,13 +305,13 @@ impl Writer {
         if !self.sync()? {
             return Ok(());
         }
-        let settled = self.appender.settle()?;
-        let waiting = self.appender.waiting_count() > 0;
+        let outcome = self.appender.settle()?;
+        let has_pending = self.appender.waiting_count() > 0;
         // Publish the free space before subtracting these records from `unsynced_bytes`, so that
         // they are briefly counted twice. In the opposite order they would briefly not be counted
         // at all, and this node would accept too many messages.
         self.state.publish(&self.appender);
-        self.state.settle(&settled, waiting, clock::mono_us());
+        self.state.settle(&outcome, has_pending, clock::mono_us());
         Ok(())
     }
 
@@ -385,9 +387,9 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
     loop {
         writer.log_holes();
         match appends.recv_timeout(pause) {
-            Ok(append) => writer.appender.take(append),
+            Ok(append) => writer.appender.enqueue(append),
             Err(RecvTimeoutError::Timeout) if writer.is_idle() => {
-                let more = writer.appender.idle()?;
+                let more = writer.appender.run_idle_work()?;
                 let full = writer.appender.is_full();
                 if writer.state.set_full(full) {
                     writer.wake.notify_one();
@@ -405,11 +407,11 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
         while writer.appender.waiting_count() < APPENDS_MAX
             && let Ok(append) = appends.try_recv()
         {
-            writer.appender.take(append);
+            writer.appender.enqueue(append);
         }
         // Start the timer that measures how long these records wait for their fsync. The previous
         // fsync may have stopped it.
-        writer.state.begin(clock::mono_us());
+        writer.state.start_sync_timer(clock::mono_us());
         let was_blocked = writer.state.is_blocked();
         writer.write()?;
         if writer.state.is_blocked() && !was_blocked {

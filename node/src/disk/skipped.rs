@@ -20,9 +20,9 @@ pub fn read(data_dir: &Path, cluster: ClusterUuid) -> Result<Vec<Position>> {
     let positions: Result<Vec<Position>, _> = text.split_whitespace().map(str::parse).collect();
     let mut positions = positions.with_context(|| SKIPPED.corruption_error(data_dir, &text))?;
     if positions.first().is_some_and(|first| first.slot == 0) {
-        let stated = positions.remove(0);
-        let is_intact =
-            (0..=positions.len()).any(|count| checksum(cluster, &positions[..count]) == stated);
+        let stored_checksum = positions.remove(0);
+        let is_intact = (0..=positions.len())
+            .any(|count| checksum(cluster, &positions[..count]) == stored_checksum);
         ensure!(
             rules::required!(SkippedRequestsHaveChecksum, is_intact),
             SKIPPED.corruption_error(data_dir, &text)

@@ -79,11 +79,15 @@ impl SmallFile {
 /// Writes a file atomically and durably. After a crash, it has either its old content or the new
 /// content.
 pub(crate) fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> std::io::Result<()> {
-    let part = PathBuf::from(format!("{}.part", path.display()));
-    let mut file =
-        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&part)?;
+    let temp_path = PathBuf::from(format!("{}.part", path.display()));
+    let mut file = std::fs::File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&temp_path)?;
     file.write_all(content.as_ref())?;
     file.sync_all()?;
-    std::fs::rename(&part, path)?;
+    std::fs::rename(&temp_path, path)?;
     std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }

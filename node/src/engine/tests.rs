@@ -77,7 +77,7 @@ impl TestNode {
         let mut output = Output::default();
         let settings = Settings::new(NodeId(1), 7, 0);
         let on_disk = OnDisk::default();
-        let loaded = RestoredState::nothing(configuration.clone());
+        let loaded = RestoredState::empty(configuration.clone());
         let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         let process = ProcessId { start: 1, nonce: seed };
         let engine = Engine::new(replica, loaded, behaviour, process, output, now);
@@ -401,7 +401,8 @@ fn full_disk_rejects_only_transactions_that_add_data() {
 #[test]
 fn change_is_in_progress_until_the_follower_has_it_on_disk() {
     let mut node = TestNode::new(3);
-    let removal = node.engine.configuration().changed(&paxos::Change::Remove(NodeId(3))).unwrap();
+    let removal =
+        node.engine.configuration().with_change(&paxos::Change::Remove(NodeId(3))).unwrap();
     let configuration = Configuration { slot: Slot(1), ..removal };
     let values =
         vec![Value::Configuration { id: BatchId { incarnation: 2, counter: 1 }, configuration }];

@@ -42,7 +42,7 @@ impl Repair {
             self.chosen_below = self.chosen_below.max(*below);
         }
         if self.last_corruption.is_some() {
-            self.marker = self.marker.or(Marker::in_record(record));
+            self.marker = self.marker.or(Marker::from_record(record));
         }
     }
 

@@ -47,7 +47,7 @@ fn members() -> Configuration {
 fn write_snapshot(disk: &FaultyDisk, below: u64) {
     Files::new(Arc::new(disk.clone())).work(SnapshotTask::write(RestoredState {
         below: Slot(below),
-        ..RestoredState::nothing(members())
+        ..RestoredState::empty(members())
     }));
 }
 
@@ -346,7 +346,7 @@ fn cluster_that_began_with_a_dropped_version_starts_only_from_a_later_snapshot()
     ] {
         let (journal, snapshots) = (journal_with(&a_log(false)), FaultyDisk::new(2));
         if let Some(store_version) = snapshot_version {
-            let mut state = RestoredState::nothing(Configuration { store_version, ..members() });
+            let mut state = RestoredState::empty(Configuration { store_version, ..members() });
             state.below = Slot(LAST + 1);
             state.store.set_version(store_version);
             Files::new(Arc::new(snapshots.clone())).work(SnapshotTask::write(state));

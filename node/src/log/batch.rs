@@ -86,7 +86,7 @@ impl BatchBuilder {
     pub fn push_encoded(&mut self, mode: Mode, parts: &[&[u8]], may_grow: bool) {
         let len_bytes = parts.iter().map(|part| part.len()).sum();
         self.bytes.reserve(size_of::<u32>() + Mode::LEN + len_bytes);
-        self.bytes.put_u32_le(length(len_bytes) | if may_grow { MAY_GROW } else { 0 });
+        self.bytes.put_u32_le(checked_length(len_bytes) | if may_grow { MAY_GROW } else { 0 });
         mode.put(&mut self.bytes);
         parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
     }
@@ -96,7 +96,7 @@ impl BatchBuilder {
     }
 
     pub fn finish(mut self, name: BatchName) -> Batch {
-        let commands_bytes = length(self.bytes.len() - HEADER_LEN);
+        let commands_bytes = checked_length(self.bytes.len() - HEADER_LEN);
         let header = &mut &mut self.bytes[..HEADER_LEN];
         (name, commands_bytes).serialize(header).expect("the header fits in HEADER_LEN");
         Batch { name, bytes: self.bytes.into() }
@@ -143,12 +143,12 @@ impl Batch {
     /// Returns a copy of this batch in which every command that could grow the data set is
     /// rejected.
     pub fn without_growth(self) -> Batch {
-        self.replacing(Command::default(), |_, may_grow| may_grow)
+        self.with_replaced_commands(Command::default(), |_, may_grow| may_grow)
     }
 
     /// Returns a copy of this batch with some commands replaced by `substitute`. `is_replaced`
     /// receives each command's index and whether it could grow the data set.
-    pub fn replacing(
+    pub fn with_replaced_commands(
         &self,
         substitute: Command<'_>,
         is_replaced: impl Fn(u64, bool) -> bool,
@@ -164,7 +164,7 @@ impl Batch {
     }
 }
 
-fn length(length: usize) -> u32 {
+fn checked_length(length: usize) -> u32 {
     let length = u32::try_from(length).ok().filter(|length| *length < MAY_GROW);
     length.expect("request validation rejects commands of 2 GiB or more")
 }

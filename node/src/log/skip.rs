@@ -32,7 +32,7 @@ pub fn replace_skipped(record: &mut Record, skipped: &[Position]) {
     {
         let clear = SessionAction::Clear.command();
         let batches = entry.batches().map(|batch| {
-            batch.replacing(clear.as_command(), |index, _| {
+            batch.with_replaced_commands(clear.as_command(), |index, _| {
                 skipped.contains(&position(slot.0, batch.name, index))
             })
         });

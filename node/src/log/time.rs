@@ -119,14 +119,14 @@ impl LogClock {
         let counted_ms = gap_ms.saturating_sub(rule!(LogTimeStopsWithoutLeader, GAP_MS_MAX));
         let resumed_ms = stopped_ms.saturating_add(counted_ms);
         // In a new cluster, log time starts at the wall-clock time.
-        let begins = rule!(
+        let is_new_cluster = rule!(
             LogTimeIsMonotonic,
             last.ms == 0,
             instead_of = last.ms == 0 || quorum_ms < last.ms
         );
-        let log_ms = if begins { quorum_ms } else { resumed_ms.max(last.ms) };
+        let log_ms = if is_new_cluster { quorum_ms } else { resumed_ms.max(last.ms) };
         let behind_ms = (quorum_ms.wrapping_sub(log_ms) as i64).max(last.behind_ms);
-        let uncounted = uncounted.filter(|_| !begins);
+        let uncounted = uncounted.filter(|_| !is_new_cluster);
         LogClock { start: LogTimeSample::new(mono_us, log_ms), behind_ms, uncounted }
     }
 
@@ -152,21 +152,21 @@ impl LogClock {
     pub fn correct(&mut self, mono_us: u64, (low_ms, high_ms): (u64, u64)) -> bool {
         const DELAY_MS_MAX: u64 = 1_000;
         let wall_ms = self.wall_ms(mono_us);
-        let right_ms = wall_ms.max(low_ms).min(high_ms);
-        let is_wrong = right_ms > wall_ms || wall_ms - right_ms > DELAY_MS_MAX;
+        let corrected_ms = wall_ms.max(low_ms).min(high_ms);
+        let is_wrong = corrected_ms > wall_ms || wall_ms - corrected_ms > DELAY_MS_MAX;
         if is_wrong {
-            self.behind_ms = right_ms.wrapping_sub(self.ms(mono_us)) as i64;
+            self.behind_ms = corrected_ms.wrapping_sub(self.ms(mono_us)) as i64;
         }
         is_wrong
     }
 
     /// Returns a new clock for a leader that was paused and is still the leader. Log time stops
     /// during the pause, just as it does while there is no leader.
-    pub fn after_pause(self, slept_us: u64, woke_us: u64) -> LogClock {
-        let slept = LogTimeSample::new(slept_us, self.ms(slept_us));
-        let last = LogTime { ms: slept.log_ms, behind_ms: self.behind_ms };
-        let wall_ms = slept.ms(woke_us).saturating_add_signed(self.behind_ms);
-        LogClock::start(woke_us, last, wall_ms, Some(slept))
+    pub fn after_pause(self, paused_at_us: u64, resumed_at_us: u64) -> LogClock {
+        let pause_start = LogTimeSample::new(paused_at_us, self.ms(paused_at_us));
+        let last = LogTime { ms: pause_start.log_ms, behind_ms: self.behind_ms };
+        let wall_ms = pause_start.ms(resumed_at_us).saturating_add_signed(self.behind_ms);
+        LogClock::start(resumed_at_us, last, wall_ms, Some(pause_start))
     }
 }
 

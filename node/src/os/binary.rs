@@ -72,7 +72,7 @@ fn sha256(bytes: &mut dyn Read) -> std::io::Result<String> {
 pub(crate) fn is_changed() -> bool {
     DEPLOY_DIR.get().is_some_and(|directory| {
         let installed = directory.join("releases").join(&*BUILD).join("paxos-node");
-        name_of_installed(&installed).as_ref() != Some(&*BUILD)
+        cached_release_name(&installed).as_ref() != Some(&*BUILD)
     })
 }
 
@@ -97,22 +97,22 @@ fn has_boot_files(directory: &Path) -> bool {
     let json = std::fs::read(directory.join("state.json")).unwrap_or_default();
     let Ok(State { boot_files }) = serde_json::from_slice(&json) else { return false };
     !boot_files.is_empty()
-        && boot_files.into_iter().all(|(file, name)| name_of_installed(&file) == Some(name))
+        && boot_files.into_iter().all(|(file, name)| cached_release_name(&file) == Some(name))
 }
 
 /// Returns true if root installed this node but other users could replace its directories.
 fn has_insecure_dir(directory: &Path, data_dir: &Path) -> bool {
-    let Some(found) = directory.metadata().ok().filter(|found| found.uid() == 0) else {
+    let Some(metadata) = directory.metadata().ok().filter(|metadata| metadata.uid() == 0) else {
         return false;
     };
-    is_writable_by_others(&found)
+    is_writable_by_others(&metadata)
         || find_exposure(directory).is_some()
         || matches!(find_exposure(data_dir), Some((_, Exposure::WritableByOthers)))
 }
 
 /// Returns a binary's release name, or `None` if it is not a regular file. Rereads the binary only
 /// if its inode or ctime has changed.
-fn name_of_installed(binary: &Path) -> Option<String> {
+fn cached_release_name(binary: &Path) -> Option<String> {
     type FileVersion = (u64, i64, i64);
     static LAST_READ: Mutex<BTreeMap<PathBuf, (FileVersion, String)>> = Mutex::new(BTreeMap::new());
     let file = binary.metadata().ok().filter(|file| file.is_file())?;
@@ -129,6 +129,6 @@ mod tests {
     /// Reading from a device or a named pipe may never finish.
     #[test]
     fn only_a_regular_file_is_a_release() {
-        assert_eq!(super::name_of_installed("/dev/null".as_ref()), None);
+        assert_eq!(super::cached_release_name("/dev/null".as_ref()), None);
     }
 }

@@ -36,8 +36,8 @@ fn micros(time: Timespec) -> u64 {
 static WALL_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
 
 /// Skews this process's wall clock, for tests (`consensus_thread/fault_injection.rs`).
-pub(crate) fn set_wall_offset_ms(off_ms: i64) {
-    WALL_OFFSET_MS.store(off_ms, Relaxed);
+pub(crate) fn set_wall_offset_ms(offset_ms: i64) {
+    WALL_OFFSET_MS.store(offset_ms, Relaxed);
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ thread_local! {
 
 /// Runs `work`, which applies requests to a copy of the store, without recording them. The file
 /// tracks only the real store.
-pub(crate) fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn without_recording<T>(work: impl FnOnce() -> T) -> T {
     IS_UNRECORDED.set(true);
     let result = work();
     IS_UNRECORDED.set(false);
@@ -124,7 +124,7 @@ pub(crate) fn note_applied(slot: u64) {
 /// Determines how the node's previous run ended, and starts recording for this run. The caller must
 /// hold the journal lock.
 pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position]) -> Result<()> {
-    let (path, machine) = (data_dir.join(FILE), machine());
+    let (path, machine) = (data_dir.join(FILE), read_machine_state());
     let mut record = read(&path, is_first_start, machine);
     record.begin_process(machine, skipped);
     if let Some(crash) = record.crash() {
@@ -158,7 +158,7 @@ pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position])
 
 /// Reads a running or stopped node's crash report.
 pub(crate) fn report(data_dir: &Path, skipped: Vec<Position>) -> CrashReport {
-    read(&data_dir.join(FILE), false, machine()).report(skipped)
+    read(&data_dir.join(FILE), false, read_machine_state()).report(skipped)
 }
 
 fn read(path: &Path, is_first_start: bool, machine: Machine) -> Record {
@@ -166,7 +166,7 @@ fn read(path: &Path, is_first_start: bool, machine: Machine) -> Record {
     found.unwrap_or_else(|| Record::new(if is_first_start { 0 } else { clock::now().wall_ms }))
 }
 
-fn machine() -> Machine {
+fn read_machine_state() -> Machine {
     let text = |path| fs::read_to_string(path).unwrap_or_default();
     let boot_id = text("/proc/sys/kernel/random/boot_id").trim().replace('-', "");
     // Use the machine-wide OOM kill counter. The cgroup has one too, but systemd creates a new
@@ -233,12 +233,13 @@ extern "C" fn on_signal(signal: c_int) {
 #[cfg(debug_assertions)]
 fn inject_crash(command: &[u8]) {
     static WANTED: OnceLock<String> = OnceLock::new();
-    let wanted = WANTED.get_or_init(|| std::env::var("PAXOS_CRASH").unwrap_or_default());
-    let Some((_, how)) = wanted.split_once(' ').filter(|(name, _)| name.as_bytes() == command)
+    let crash_spec = WANTED.get_or_init(|| std::env::var("PAXOS_CRASH").unwrap_or_default());
+    let Some((_, crash_kind)) =
+        crash_spec.split_once(' ').filter(|(name, _)| name.as_bytes() == command)
     else {
         return;
     };
-    match how {
+    match crash_kind {
         // SAFETY: `raise` accepts any signal number.
         "kill" => _ = unsafe { libc::raise(libc::SIGKILL) },
         // SAFETY: deliberately unsound. The kernel kills the process.

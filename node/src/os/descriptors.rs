@@ -47,12 +47,12 @@ pub(crate) fn reserve_for_peers(count: usize) {
 }
 
 /// Returns the maximum number of client connections.
-pub(crate) fn for_clients() -> u64 {
+pub(crate) fn client_connections_max() -> u64 {
     limit().saturating_sub(RESERVED + RESERVED_FOR_MORE_PEERS.load(Relaxed))
 }
 
 /// Returns true if `socket` uses a reserved descriptor. The kernel always assigns the lowest free
 /// number, so all lower descriptors are in use.
 pub(crate) fn is_reserved(socket: &impl AsRawFd) -> bool {
-    socket.as_raw_fd() as u64 >= for_clients()
+    socket.as_raw_fd() as u64 >= client_connections_max()
 }

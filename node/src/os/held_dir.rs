@@ -23,11 +23,13 @@ impl HeldDir {
     /// Returns a path that currently resolves to the directory. Do not cache it. Unless the
     /// directory has moved, this is the configured path, which is suitable for messages.
     pub(crate) fn path(&self) -> PathBuf {
-        let is_elsewhere = self.handle.metadata().is_ok_and(|held| {
-            let is_same = |now: fs::Metadata| (now.dev(), now.ino()) == (held.dev(), held.ino());
-            held.nlink() > 0 && !fs::metadata(&self.configured).is_ok_and(is_same)
+        let has_moved = self.handle.metadata().is_ok_and(|opened| {
+            let is_same = |current: fs::Metadata| {
+                (current.dev(), current.ino()) == (opened.dev(), opened.ino())
+            };
+            opened.nlink() > 0 && !fs::metadata(&self.configured).is_ok_and(is_same)
         });
-        if is_elsewhere {
+        if has_moved {
             format!("/proc/self/fd/{}", self.handle.as_raw_fd()).into()
         } else {
             self.configured.clone()
@@ -44,13 +46,13 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (data, moved) = (root.path().join("data"), root.path().join("moved"));
         fs::create_dir(&data).unwrap();
-        let held = HeldDir::open(&data).unwrap();
-        assert_eq!(held.path(), data);
+        let opened = HeldDir::open(&data).unwrap();
+        assert_eq!(opened.path(), data);
         fs::rename(&data, &moved).unwrap();
         fs::create_dir(&data).unwrap();
-        fs::write(held.path().join("fenced"), "").unwrap();
+        fs::write(opened.path().join("fenced"), "").unwrap();
         assert!(moved.join("fenced").exists() && !data.join("fenced").exists());
         fs::rename(&moved, &data).unwrap();
-        assert_eq!(held.path(), data);
+        assert_eq!(opened.path(), data);
     }
 }

@@ -51,11 +51,11 @@ unsafe extern "C" {
 pub fn assign_shares(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64 {
     let command_bytes = command_bytes_max(behaviour, available_bytes);
     behaviour.command_bytes_max = command_bytes;
-    let clients_least = 4 * command_bytes;
-    let clients_most = CLIENTS_BYTES_MAX.max(clients_least);
+    let clients_min = 4 * command_bytes;
+    let clients_max = CLIENTS_BYTES_MAX.max(clients_min);
     let Some(available) = available_bytes else {
         if behaviour.clients_bytes_max == 0 {
-            behaviour.clients_bytes_max = clients_most;
+            behaviour.clients_bytes_max = clients_max;
         }
         tracing::warn!(
             "cannot determine how much memory this machine has: set store_bytes_max in the \
@@ -71,14 +71,14 @@ pub fn assign_shares(behaviour: &mut Behaviour, available_bytes: Option<u64>) ->
     behaviour.window_bytes =
         behaviour.window_bytes.min((available / 32).max(command_bytes.min(COMMAND_STEP_BYTES)));
     if behaviour.clients_bytes_max == 0 {
-        behaviour.clients_bytes_max = (available / 8).clamp(clients_least, clients_most);
+        behaviour.clients_bytes_max = (available / 8).clamp(clients_min, clients_max);
     }
     behaviour.connections_max = behaviour.connections_max.min(available / BYTES_PER_CONNECTION);
     let (clients, window) = (behaviour.clients_bytes_max, behaviour.window_bytes);
     // A large write is reassembled in the store. In the meantime, only a few of its batch-sized
     // parts are in flight.
     let in_transit = (4 * window).max(window + command_bytes);
-    let others = BASELINE_BYTES + available / 8 + log + clients.min(clients_most) + in_transit;
+    let others = BASELINE_BYTES + available / 8 + log + clients.min(clients_max) + in_transit;
     let rest = available.saturating_sub(others);
     if rest < available / 8 {
         tracing::warn!(

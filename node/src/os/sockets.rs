@@ -191,9 +191,10 @@ pub(crate) fn eviction_candidate(all: &[(IpAddr, Instant)]) -> Option<usize> {
     let mut sorted: Vec<(IpAddr, usize)> = from.iter().map(|(from, _)| *from).zip(0..).collect();
     sorted.sort_unstable();
     let networks = sorted.chunk_by(|one, next| network(one.0) == network(next.0));
-    let senders = networks.flat_map(|of_network| {
-        let addresses = of_network.chunk_by(|one, next| one.0 == next.0);
-        addresses.map(|of_address| (of_network.len(), of_address.len(), Reverse(of_address[0].1)))
+    let senders = networks.flat_map(|in_network| {
+        let addresses = in_network.chunk_by(|one, next| one.0 == next.0);
+        addresses
+            .map(|from_address| (in_network.len(), from_address.len(), Reverse(from_address[0].1)))
     });
     senders.max().map(|(_, _, Reverse(oldest))| oldest)
 }
@@ -203,7 +204,7 @@ pub(crate) fn eviction_candidate(all: &[(IpAddr, Instant)]) -> Option<usize> {
 #[derive(Default)]
 pub(crate) struct ConnectionPermits {
     /// The connections that hold a permit, oldest first. Dropping the sender revokes the permit.
-    taken: VecDeque<((IpAddr, Instant), oneshot::Sender<Infallible>)>,
+    holders: VecDeque<((IpAddr, Instant), oneshot::Sender<Infallible>)>,
 }
 
 /// One connection's permit. Drop it when the connection closes or no longer needs it.
@@ -213,13 +214,13 @@ impl ConnectionPermits {
     /// Returns a permit for a new connection. If `count_max` permits are in use, evicts another
     /// connection: see [`eviction_candidate`].
     pub(crate) fn acquire(&mut self, from: IpAddr, count_max: usize) -> ConnectionPermit {
-        self.taken.retain(|(_, permit)| !permit.is_closed());
-        if self.taken.len() >= count_max {
-            let all = Vec::from_iter(self.taken.iter().map(|(opened, _)| *opened));
-            eviction_candidate(&all).and_then(|at| self.taken.remove(at));
+        self.holders.retain(|(_, permit)| !permit.is_closed());
+        if self.holders.len() >= count_max {
+            let all = Vec::from_iter(self.holders.iter().map(|(opened, _)| *opened));
+            eviction_candidate(&all).and_then(|at| self.holders.remove(at));
         }
         let (sender, permit) = oneshot::channel();
-        self.taken.push_back(((from.to_canonical(), Instant::now()), sender));
+        self.holders.push_back(((from.to_canonical(), Instant::now()), sender));
         ConnectionPermit(permit)
     }
 }
@@ -427,7 +428,7 @@ mod tests {
         let mut permits = ConnectionPermits::default();
         let _idle = Vec::from_iter((0..32).map(|net| permits.acquire([10, net, 0, 1].into(), 32)));
         permits
-            .taken
+            .holders
             .iter_mut()
             .for_each(|((_, opened_at), _)| *opened_at -= NEW_CONNECTION_AGE_MAX);
         let checks =
@@ -452,6 +453,6 @@ mod tests {
         assert_eq!(lost, [false, true, false, true, true, false, false]);
         held.remove(0);
         held.push((5, permits.acquire([10, 0, 0, 5].into(), 4)));
-        assert_eq!(permits.taken.len(), 4);
+        assert_eq!(permits.holders.len(), 4);
     }
 }

@@ -13,10 +13,10 @@ pub(crate) fn start(
     // The rules that tests break on purpose are thread-local, so propagate them to the new thread.
     #[cfg(debug_assertions)]
     let work = {
-        let (of_paxos, of_node) = (paxos::broken_rules(), crate::broken_rules());
+        let (paxos_rules, node_rules) = (paxos::broken_rules(), crate::broken_rules());
         move || {
-            paxos::break_rules(&of_paxos);
-            crate::break_rules(&of_node);
+            paxos::break_rules(&paxos_rules);
+            crate::break_rules(&node_rules);
             work();
         }
     };
@@ -28,10 +28,10 @@ pub(crate) fn start_low_priority(
     name: &str,
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<()> {
-    let lowered = move || {
+    let low_priority_work = move || {
         // This needs no privileges: any user may lower the priority of their own threads.
         let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
         work();
     };
-    start(name, lowered).map(drop)
+    start(name, low_priority_work).map(drop)
 }

@@ -50,11 +50,11 @@ impl TickTimer {
 
     /// Starts a tick if enough time has passed since the last one. Returns true if it did.
     pub(crate) fn begin_tick(&mut self, now: Now) -> bool {
-        let begins = now.mono_us >= self.last_tick_us + TICK_US;
-        if begins {
+        let is_due = now.mono_us >= self.last_tick_us + TICK_US;
+        if is_due {
             self.last_tick_us = now.mono_us;
         }
-        begins
+        is_due
     }
 
     /// Schedules the next tick. If that time has already passed, the timer expires immediately.

@@ -68,7 +68,7 @@ pub fn admit(
         return reject(RejectionCode::WrongKey, text);
     }
     let (ours, theirs) = (me.versions, hello.versions);
-    let Some(version) = ours.agree(theirs) else {
+    let Some(version) = ours.negotiate(theirs) else {
         let text = format!(
             "{id} at {at} supports wire versions {} to {}, but {} supports {} to {}: upgrade one \
              release at a time",

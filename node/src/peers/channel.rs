@@ -55,12 +55,12 @@ pub(super) struct Channel {
 }
 
 impl Shared {
-    /// Performs the TLS handshake, if TLS is enabled for peers. `dials` is true if this node opened
-    /// `socket`.
+    /// Performs the TLS handshake, if TLS is enabled for peers. `is_outgoing` is true if this node
+    /// opened `socket`.
     pub(super) async fn channel(
         &self,
         socket: TcpStream,
-        dials: bool,
+        is_outgoing: bool,
     ) -> Result<Channel, ConnectionError> {
         let options = socket2::SockRef::from(&socket);
         options.set_tcp_nodelay(true).map_err(io_error("set socket options"))?;
@@ -74,7 +74,7 @@ impl Shared {
         let Some(tls) = &self.tls else {
             return Ok(Channel { stream: Box::pin(socket), decoder, key: None });
         };
-        let stream = tls.secure(socket, dials).await.map_err(read_error)?;
+        let stream = tls.secure(socket, is_outgoing).await.map_err(read_error)?;
         let (_, session) = stream.get_ref();
         if session.alpn_protocol() != Some(tls::ALPN) {
             return Err(ConnectionError::Unexpected("a TLS connection for a different protocol"));
@@ -101,7 +101,7 @@ impl Channel {
 
     /// Reads bytes into the decoder. Returns the number of bytes read, or 0 at end of stream.
     pub(super) async fn read(&mut self) -> io::Result<usize> {
-        match self.stream.read_buf(self.decoder.spare()).await {
+        match self.stream.read_buf(self.decoder.receive_buffer()).await {
             // Nodes close their connections without sending a TLS `close_notify`.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
             read => read,

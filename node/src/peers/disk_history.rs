@@ -96,13 +96,13 @@ impl DiskHistory {
 /// Returns the peer disk records that the caller must write to the journal, and marks them as
 /// written.
 pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHistory)>) -> PeerDisks {
-    let mut found = PeerDisks::default();
+    let mut peer_disks = PeerDisks::default();
     for ((node, incarnation), disk) in disks {
         let known = PeerDisk { node, incarnation, ..disk.known.get() };
-        found.all.push(known);
-        found.changed.extend(disk.is_dirty.take().then_some(known));
+        peer_disks.all.push(known);
+        peer_disks.changed.extend(disk.is_dirty.take().then_some(known));
     }
-    found
+    peer_disks
 }
 
 /// Verifies that `hello` comes from a later run of the node than `seen`, and from the same data

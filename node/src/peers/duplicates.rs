@@ -72,26 +72,31 @@ impl DuplicateCheck {
     /// Returns the pulses (process identity tokens) for a heartbeat to member `to`: this process's
     /// own, and those received from others. `entropy` must be random and must differ between
     /// clones.
-    fn report(&mut self, now_us: u64, to: NodeId, entropy: u64) -> (Pulse, Vec<Pulse>) {
+    fn pulses_for_heartbeat(
+        &mut self,
+        now_us: u64,
+        to: NodeId,
+        entropy: u64,
+    ) -> (Pulse, Vec<Pulse>) {
         let (last, number) = (self.newest(), now_us >> NUMBER_SHIFT);
         if number > last.number {
             let mark = xxhash_rust::xxh3::xxh3_64_with_seed(&entropy.to_le_bytes(), last.mark);
             self.own.push_back(Pulse { number, mark, ..last });
             self.own.drain(..self.own.len().saturating_sub(OWN_PULSES_MAX));
         }
-        self.observations.retain(|_, seen| now_us < seen.at_us + PULSE_EXPIRY_US);
-        let heard = self.observations.iter().filter(|((member, witness), seen)| {
-            let is_heard_here = *witness == last.node && seen.is_current;
-            *member == to || is_heard_here && now_us < seen.at_us + SILENT_US
+        self.observations.retain(|_, observation| now_us < observation.at_us + PULSE_EXPIRY_US);
+        let heard = self.observations.iter().filter(|((member, witness), observation)| {
+            let is_heard_here = *witness == last.node && observation.is_current;
+            *member == to || is_heard_here && now_us < observation.at_us + SILENT_US
         });
-        (self.newest(), heard.map(|(_, seen)| seen.pulse).collect())
+        (self.newest(), heard.map(|(_, observation)| observation.pulse).collect())
     }
 
     /// Records the pulses (process identity tokens) in a heartbeat from member `from`.
     fn on_pulses(&mut self, at_us: u64, from: NodeId, own: Pulse, heard: &[Pulse]) {
         let me = self.newest().node;
-        for ((_, witness), seen) in &mut self.observations {
-            seen.is_current &= *witness != from;
+        for ((_, witness), observation) in &mut self.observations {
+            observation.is_current &= *witness != from;
         }
         self.observations.insert((from, me), Observation { pulse: own, at_us, is_current: true });
         for &pulse in heard {
@@ -119,19 +124,26 @@ impl DuplicateCheck {
     pub(super) fn on_disconnect(&mut self, node: NodeId) {
         self.observations
             .entry((node, self.newest().node))
-            .and_modify(|seen| seen.is_current = false);
+            .and_modify(|observation| observation.is_current = false);
     }
 
     /// Describes a process other than `process` that is currently running as member `node`, if any.
-    pub(super) fn other(&self, now_us: u64, node: NodeId, process: u64) -> Option<String> {
-        let ((_, witness), seen) = self.observations.iter().find(|((member, _), seen)| {
-            let is_alive = seen.is_current && now_us < seen.at_us + PULSE_EXPIRY_US;
-            *member == node && is_alive && seen.pulse.process != process
-        })?;
+    pub(super) fn describe_other_process(
+        &self,
+        now_us: u64,
+        node: NodeId,
+        process: u64,
+    ) -> Option<String> {
+        let ((_, witness), observation) =
+            self.observations.iter().find(|((member, _), observation)| {
+                let is_alive =
+                    observation.is_current && now_us < observation.at_us + PULSE_EXPIRY_US;
+                *member == node && is_alive && observation.pulse.process != process
+            })?;
         Some(format!(
             "process {:016x}, connected to {witness}. If both are still running, stop one of them \
              permanently",
-            seen.pulse.process
+            observation.pulse.process
         ))
     }
 
@@ -153,7 +165,8 @@ impl Shared {
         // cloned virtual machines.
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let entropy = since_1970.unwrap_or_default().as_nanos() as u64;
-        let (own, heard) = self.duplicates.borrow_mut().report(clock::mono_us(), to, entropy);
+        let (own, heard) =
+            self.duplicates.borrow_mut().pulses_for_heartbeat(clock::mono_us(), to, entropy);
         Frame::Pulse { own, heard }
     }
 
@@ -213,7 +226,8 @@ mod tests {
                     }
                     let [from_us, to_us] = [from, to].map(|at| self.now_us + self.ahead_us[at]);
                     let [sender, receiver] = [from, to].map(|at| self.nodes[at].newest().node);
-                    let (own, heard) = self.nodes[from].report(from_us, receiver, from as u64);
+                    let (own, heard) =
+                        self.nodes[from].pulses_for_heartbeat(from_us, receiver, from as u64);
                     self.nodes[to].on_pulses(to_us, sender, own, &heard);
                 }
             }
@@ -258,7 +272,8 @@ mod tests {
     fn restart_is_not_mistaken_for_duplicate() {
         let mut chain = Chain::new((4, 9), (5, 1));
         chain.beat(2_000, &[0, 1]);
-        let other = |chain: &Chain| chain.nodes[2].other(chain.now_us, NodeId(1), 1);
+        let other =
+            |chain: &Chain| chain.nodes[2].describe_other_process(chain.now_us, NodeId(1), 1);
         assert!(other(&chain).is_some_and(|text| text.contains("connected to n2")));
         chain.beat(SILENT_US / BEAT_US, &[1]);
         assert_eq!(other(&chain), None);

@@ -59,12 +59,12 @@ impl ConnectionError {
 
     /// Whether a node's disk was rejected as a copy or as reformatted.
     pub(super) fn is_disk_rejection(&self) -> bool {
-        let copies = [
+        let disk_codes = [
             RejectionCode::StaleDisk,
             RejectionCode::SecondProcess,
             RejectionCode::WrongIncarnation,
         ];
-        self.rejection().is_some_and(|rejection| copies.contains(&rejection.code))
+        self.rejection().is_some_and(|rejection| disk_codes.contains(&rejection.code))
     }
 
     pub(super) fn stale_disk(&self) -> Option<StaleDisk> {

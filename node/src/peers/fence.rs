@@ -64,8 +64,8 @@ impl Fence {
             self.pending_witnesses().next().is_some(),
             instead_of = 2 * self.welcomed_by.len() < self.witnesses.len()
         );
-        let waits = is_reply_missing && self.reason.is_none() && now_us < self.deadline_us;
-        waits.then(|| self.deadline_us - now_us)
+        let must_wait = is_reply_missing && self.reason.is_none() && now_us < self.deadline_us;
+        must_wait.then(|| self.deadline_us - now_us)
     }
 
     /// Returns the members that have not accepted this process yet.

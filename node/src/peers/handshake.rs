@@ -54,17 +54,17 @@ impl Shared {
             let welcome = match channel.read_frame().await? {
                 Frame::Welcome(welcome) => welcome,
                 Frame::Rejected(rejection) => {
-                    return Err(self.rejected_by(peer, &channel, rejection));
+                    return Err(self.on_rejection(peer, &channel, rejection));
                 }
                 _ => return Err(ConnectionError::Unexpected("a message other than Welcome")),
             };
             let (_, version) =
                 self.check(&mut channel, &welcome, Some(peer.id), &peer.address()).await?;
-            self.welcomed_by(peer);
+            self.on_welcome(peer);
             Ok(Connection::new(channel.stream, &welcome, version))
         };
-        let in_time = timeout(self.settings.limits.handshake, dial).await;
-        in_time.unwrap_or(Err(ConnectionError::TimedOut))
+        let result = timeout(self.settings.limits.handshake, dial).await;
+        result.unwrap_or(Err(ConnectionError::TimedOut))
     }
 
     pub(super) async fn welcome(
@@ -87,14 +87,14 @@ impl Shared {
         Ok(IncomingConnection { peer, hello, from, channel, is_accepted: false })
     }
 
-    pub(super) fn welcomed_by(&self, peer: &Peer) {
+    pub(super) fn on_welcome(&self, peer: &Peer) {
         self.fence.send_modify(|fence| fence.on_welcome(peer.id));
     }
 
     /// Handles a rejection received on a connection with `peer`. The rejection can fence this node
     /// only if it comes from a current member with the expected key: another process may be
     /// listening at the peer's address, and a removed member's key may have been stolen.
-    pub(super) fn rejected_by(
+    pub(super) fn on_rejection(
         &self,
         peer: &Peer,
         channel: &Channel,
@@ -142,9 +142,9 @@ impl Shared {
                 incarnation: peer.member.incarnation,
                 key: peer.member.key,
                 disk: &peer.disk,
-                other_process: peer
-                    .other_process(hello.process)
-                    .or_else(|| self.duplicates.borrow().other(now_us, hello.id, hello.process)),
+                other_process: peer.other_process(hello.process).or_else(|| {
+                    self.duplicates.borrow().describe_other_process(now_us, hello.id, hello.process)
+                }),
             });
             let version = admit(&self.me, known, hello, key, at)?;
             Ok((peer.expect("`admit` accepts only known members"), version))
@@ -172,10 +172,11 @@ pub(super) async fn connect(
     address: &str,
     from: Option<IpAddr>,
 ) -> Result<TcpStream, ConnectionError> {
-    let found = tokio::net::lookup_host(address).await.map_err(io_error("resolve the address"))?;
+    let addresses =
+        tokio::net::lookup_host(address).await.map_err(io_error("resolve the address"))?;
     let mut failure =
         io::Error::new(ErrorKind::NotFound, "the host name does not resolve to any address");
-    for address in found {
+    for address in addresses {
         let attempt = async || {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
             // If this fails, the kernel chooses the address.

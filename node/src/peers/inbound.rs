@@ -43,7 +43,8 @@ struct HandshakeQueue {
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
     // Connections from members' addresses get a separate queue, so that unauthenticated clients
     // cannot lock members out.
-    let (mut of_members, mut of_unauthenticated) = <(HandshakeQueue, HandshakeQueue)>::default();
+    let (mut member_queue, mut unauthenticated_queue) =
+        <(HandshakeQueue, HandshakeQueue)>::default();
     loop {
         let failure = "cannot accept a peer connection";
         let (socket, from) = sockets::accept(|| listener.accept(), failure).await;
@@ -57,7 +58,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
             !peer.is_removed() && peer.reached_at.get() == Some(from.ip().to_canonical())
         };
         let is_member = shared.peers.borrow().values().any(is_sender);
-        let queue = if is_member { &mut of_members } else { &mut of_unauthenticated };
+        let queue = if is_member { &mut member_queue } else { &mut unauthenticated_queue };
         let permit = queue.permits.acquire(from.ip(), shared.settings.limits.half_open_max);
         shared.spawn(serve(shared.clone(), permit, queue.start_lock.clone(), socket, from));
     }
@@ -199,7 +200,7 @@ impl IncomingConnection {
             let is_rejection = matches!(frame, Frame::Rejected(_));
             if !is_rejection && !self.is_accepted {
                 self.is_accepted = true;
-                shared.welcomed_by(peer);
+                shared.on_welcome(peer);
             }
             if !is_rejection && !matches!(frame, Frame::KeepAlive) {
                 peer.disk.record_process(&self.hello);
@@ -221,7 +222,7 @@ impl IncomingConnection {
                 }
                 Frame::Pulse { own, heard } => shared.handle_pulses(peer.id, own, &heard)?,
                 Frame::Rejected(rejection) => {
-                    return Err(shared.rejected_by(peer, &self.channel, rejection));
+                    return Err(shared.on_rejection(peer, &self.channel, rejection));
                 }
                 Frame::Hello(_) | Frame::Welcome(_) => return Err(ConnectionError::SecondHello),
             }

@@ -122,12 +122,12 @@ impl Peer {
     /// Updates this peer from its new member entry. Returns true if it is still the same node with
     /// the same key. If the address changed, new connections use the new one. Existing connections
     /// stay open, because the peer may still be running at its old address.
-    fn update_from(&self, now: &Member) -> bool {
+    fn update_from(&self, updated: &Member) -> bool {
         let Member { incarnation, key, address, is_removed } = &self.member;
-        let is_same = (*incarnation, *key) == (now.incarnation, now.key);
-        is_removed.set(now.is_removed.get() || !is_same);
-        if is_same && *address != now.address {
-            address.replace(now.address.borrow().clone());
+        let is_same = (*incarnation, *key) == (updated.incarnation, updated.key);
+        is_removed.set(updated.is_removed.get() || !is_same);
+        if is_same && *address != updated.address {
+            address.replace(updated.address.borrow().clone());
             tracing::info!(peer = %self.id, address = self.address(), "the peer has a new address");
             self.alive.notify_waiters();
         }
@@ -166,14 +166,14 @@ impl Peer {
 
     /// Notifies the event loop once both connections to this peer are established. Removed peers
     /// are not announced, because the leader writes a log entry for each new connection.
-    pub(super) async fn connected(&self, shared: &Shared) {
+    pub(super) async fn on_connected(&self, shared: &Shared) {
         if !self.is_removed() && self.lanes.iter().all(OutLane::is_connected) {
             self.announced.set(true);
             let _ = shared.events[Lane::Control as usize].send(PeerEvent::Connected(self.id)).await;
         }
     }
 
-    pub(super) async fn disconnected(&self, shared: &Shared, lane: Lane) {
+    pub(super) async fn on_disconnected(&self, shared: &Shared, lane: Lane) {
         // This closes the connection and drops all unsent frames.
         if self.lane(lane).connection.take().is_none() {
             return;
@@ -194,8 +194,8 @@ impl Shared {
             tls.replace_members(members.values().filter_map(|member| member.key).collect());
         }
         self.peers.borrow_mut().retain(|id, peer| {
-            let stays = members.get(id).is_some_and(|member| peer.update_from(member));
-            if !stays {
+            let is_still_member = members.get(id).is_some_and(|member| peer.update_from(member));
+            if !is_still_member {
                 tracing::info!(
                     peer = %id,
                     address = peer.address(),
@@ -204,7 +204,7 @@ impl Shared {
                 peer.member.is_removed.set(true);
                 peer.gone.send_replace(true);
             }
-            stays
+            is_still_member
         });
         let limits = &self.settings.limits;
         let mut added = Vec::new();

@@ -29,7 +29,7 @@ pub(super) async fn run(shared: Rc<Shared>, peer: Rc<Peer>, lane: Lane) {
         _ = gone.wait_for(|gone| *gone) => {}
         () = keep_connected(&shared, &peer, lane) => {}
     }
-    peer.disconnected(&shared, lane).await;
+    peer.on_disconnected(&shared, lane).await;
 }
 
 async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
@@ -48,16 +48,16 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
                 None => connect(&peer.address(), from).await,
             }
         };
-        let dialled = shared.dial(peer, lane, connected).await;
-        kernel_chooses = dialled.is_err() && from.is_some();
-        let is_rejected = dialled.as_ref().is_err_and(|error| error.rejection().is_some());
+        let dial_result = shared.dial(peer, lane, connected).await;
+        kernel_chooses = dial_result.is_err() && from.is_some();
+        let is_rejected = dial_result.as_ref().is_err_and(|error| error.rejection().is_some());
         // Measure the delay from the start of the attempt, because an attempt that timed out has
         // already waited.
-        let mut pause_begins = began;
-        match dialled {
+        let mut pause_start = began;
+        match dial_result {
             Ok(connection) => {
                 replacement = use_connection(shared, peer, lane, connection).await;
-                pause_begins = Instant::now();
+                pause_start = Instant::now();
                 if began.elapsed() >= STABLE_AFTER {
                     pause = limits.retry_min;
                 }
@@ -68,10 +68,10 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
             continue;
         }
         if is_rejected {
-            sleep(shared.jittered(limits.retry_max)).await;
+            sleep(shared.with_jitter(limits.retry_max)).await;
         } else {
             tokio::select! {
-                () = sleep_until(pause_begins + shared.jittered(pause)) => {}
+                () = sleep_until(pause_start + shared.with_jitter(pause)) => {}
                 () = peer.alive.notified() => {}
             }
         }
@@ -97,12 +97,12 @@ async fn use_connection(
     shared.log_limiter.log(format!("{id} {lane} connected"), |more| {
         tracing::info!(peer = %id, address, %lane, "connected{more}");
     });
-    peer.connected(shared).await;
+    peer.on_connected(shared).await;
     let (ended, replacement) = tokio::select! {
-        Err(ended) = watch(peer.lane(lane), shared.settings.limits.idle) => (ended, None),
+        Err(ended) = drive_connection(peer.lane(lane), shared.settings.limits.idle) => (ended, None),
         socket = replace_if_stalled(peer, lane) => (ConnectionError::Stalled, Some(socket)),
     };
-    peer.disconnected(shared, lane).await;
+    peer.on_disconnected(shared, lane).await;
     shared.log_limiter.log(format!("{id} {lane} {ended}"), |more| {
         tracing::warn!(peer = %id, %lane, "lost the connection to the peer: {ended}{more}");
     });
@@ -123,16 +123,16 @@ async fn replace_if_stalled(peer: &Peer, lane: Lane) -> TcpStream {
 }
 
 /// Drives writes and keep-alives on a connection until it closes. Returns the reason.
-async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, ConnectionError> {
-    let mut beat = tokio::time::interval(idle / 4);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+async fn drive_connection(lane: &OutLane, idle: Duration) -> Result<Infallible, ConnectionError> {
+    let mut keep_alive_timer = tokio::time::interval(idle / 4);
+    keep_alive_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             written = poll_fn(|context| lane.poll(context)) => {
                 written?;
                 tokio::task::yield_now().await;
             }
-            _ = beat.tick() => {
+            _ = keep_alive_timer.tick() => {
                 if !lane.active.get() {
                     lane.push_short(Frame::KeepAlive);
                 }

@@ -46,7 +46,7 @@ impl Snapshots {
         if newest < below && self.writing.is_none() {
             self.schedule.retry_us.get_or_insert(0);
         }
-        let written = self.writing.as_ref().map_or(0.0, super::Writing::part_written);
+        let written = self.writing.as_ref().map_or(0.0, super::Writing::fraction_written);
         Coverage { below: newest.0, percent: (written * 100.0).min(99.0) as u8 }
     }
 }
@@ -58,7 +58,7 @@ pub fn check(path: &Path) -> Result<CheckedBackup> {
     let dir = path.parent().filter(|dir| *dir != Path::new(""));
     let disk = RealDisk::open_to_read(dir.unwrap_or(Path::new(".")))?;
     let store_version_newest = store_versions().newest;
-    let facts = facts(&disk, name)?;
+    let facts = read_backup_facts(&disk, name)?;
     let (_, _, configuration, _) = file::open(&disk, name)?;
     Ok(CheckedBackup { facts, store_version_newest, members: members(&configuration) })
 }
@@ -75,7 +75,7 @@ pub(crate) fn members(configuration: &Configuration) -> Vec<SurveyedMember> {
     configuration.members.iter().map(member).collect()
 }
 
-fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
+fn read_backup_facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
     let (file, state) = file::read(disk, name, store::Loader::for_verification)?;
     let (_, below, configuration, (head, _)) = file::open(disk, name)?;
     Ok(BackupFacts {
@@ -98,11 +98,11 @@ pub fn open_checked(snapshot_dir: &Path, owner: Owner, below: Slot) -> Result<(F
     flock(&file, FlockOperation::LockShared).context("cannot lock the snapshot")?;
     // The node may have replaced the file before it was locked. The path then refers to a different
     // inode.
-    if fs::metadata(&path).map(|there| there.ino()).ok() != Some(file.metadata()?.ino()) {
+    if fs::metadata(&path).map(|metadata| metadata.ino()).ok() != Some(file.metadata()?.ino()) {
         bail!("cannot copy {}: the node just replaced it; try again", path.display());
     }
     let disk = RealDisk::open_to_read(snapshot_dir)?.owned_by(owner);
-    let facts = facts(&disk, &name_of(below))?;
+    let facts = read_backup_facts(&disk, &name_of(below))?;
     file::check_name(&disk, &name_of(below), Slot(facts.below))?;
     Ok((file, facts))
 }
@@ -163,7 +163,7 @@ fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
 }
 
 /// Returns the backup file's name, if a new node's data directory contains one.
-fn name_in(data_dir: &Path) -> Result<Option<String>> {
+fn find_backup_name(data_dir: &Path) -> Result<Option<String>> {
     let names = RealDisk::open_to_read(data_dir)?.list();
     let names = names.with_context(|| format!("cannot list {}", data_dir.display()))?;
     // Ignore `.part` files, which are left behind by an interrupted copy.
@@ -175,7 +175,7 @@ fn name_in(data_dir: &Path) -> Result<Option<String>> {
 /// version would finalize an upgrade as a side effect. The result does not depend on the oldest
 /// version that this node's release supports, because all nodes must compute the same value.
 pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
-    let Some(name) = name_in(data_dir)? else { return Ok(newest) };
+    let Some(name) = find_backup_name(data_dir)? else { return Ok(newest) };
     let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
     Ok(configuration.store_version.max(newest - 1))
 }
@@ -184,7 +184,7 @@ pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
 /// No node has voted on those slots, so if a majority lost its snapshots, it would otherwise fill
 /// them with no-ops.
 pub(crate) fn first_checkpoint(data_dir: &Path) -> Result<Bytes> {
-    let Some(name) = rules::rule!(RestoredSlotsAreTrimmed, name_in(data_dir)?) else {
+    let Some(name) = rules::rule!(RestoredSlotsAreTrimmed, find_backup_name(data_dir)?) else {
         return Ok(Bytes::new());
     };
     let (_, below, ..) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
@@ -205,7 +205,7 @@ pub fn install(
     initial: &Configuration,
 ) -> Result<()> {
     let source = RealDisk::open_to_read(data_dir)?;
-    let Some(name) = &name_in(data_dir)? else { return Ok(()) };
+    let Some(name) = &find_backup_name(data_dir)? else { return Ok(()) };
     // The backup may have been copied in after `paxos-node format`. This call fails if the journal
     // has records.
     Journal::create(Arc::clone(journal), options, &first_checkpoint(data_dir)?)
@@ -235,7 +235,7 @@ pub fn install(
 /// Returns an error if the data directory contains a backup. Call this for a node that has run
 /// before.
 pub(crate) fn ensure_absent(data_dir: &Path) -> Result<()> {
-    let Some(name) = name_in(data_dir)? else { return Ok(()) };
+    let Some(name) = find_backup_name(data_dir)? else { return Ok(()) };
     bail!(
         "this node already has data of its own, so it cannot start from a backup: move {name} out \
          of {}",

@@ -81,7 +81,7 @@ fn slot_of(name: &str) -> Option<Slot> {
 }
 
 /// Returns the first slot that no snapshot file covers. Only lists file names, and changes nothing.
-pub fn newest_on(disk: &dyn Disk) -> io::Result<Slot> {
+pub fn newest_slot_on_disk(disk: &dyn Disk) -> io::Result<Slot> {
     Ok(disk.list()?.iter().filter_map(|name| slot_of(name)).max().unwrap_or(Slot::FIRST))
 }
 
@@ -90,10 +90,10 @@ pub fn set_aside_after(disk: &dyn Disk, slot: Slot) -> io::Result<()> {
     for name in disk.list()? {
         let is_later = slot_of(&name).is_some_and(|below| below > slot.next());
         if rules::rule!(UnconfirmedSnapshotIsSetAside, is_later) {
-            let aside = format!("outvoted-{name}");
-            disk.rename(&name, &aside)?;
+            let new_name = format!("outvoted-{name}");
+            disk.rename(&name, &new_name)?;
             tracing::warn!(
-                file = %disk.path(&aside).display(),
+                file = %disk.path(&new_name).display(),
                 "this snapshot may contain incorrect data, so the node will not use it; delete it \
                  once the node is healthy again"
             );
@@ -108,11 +108,11 @@ pub(crate) fn set_aside_foreign(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let mut foreign = Vec::new();
     for name in disk.list()?.into_iter().filter(|name| slot_of(name).is_some()) {
         if let Err(error @ SnapshotError::Foreign { .. }) = open(disk, &name) {
-            let aside = format!("foreign-{name}");
+            let new_name = format!("foreign-{name}");
             tracing::error!(
-                "{error}; renaming it to {aside}. Only `paxosctl restore` uses such a file"
+                "{error}; renaming it to {new_name}. Only `paxosctl restore` uses such a file"
             );
-            disk.rename(&name, &aside)?;
+            disk.rename(&name, &new_name)?;
             foreign.push(name);
         }
     }
@@ -120,7 +120,7 @@ pub(crate) fn set_aside_foreign(disk: &dyn Disk) -> io::Result<Vec<String>> {
 }
 
 /// Returns the store versions of the two newest snapshots. Changes nothing.
-pub fn store_versions_on(disk: &dyn Disk) -> io::Result<Vec<u32>> {
+pub fn store_versions_on_disk(disk: &dyn Disk) -> io::Result<Vec<u32>> {
     let mut slots = Vec::from_iter(disk.list()?.iter().filter_map(|name| slot_of(name)));
     slots.sort_unstable();
     Ok(slots.iter().rev().take(2).filter_map(|below| store_version_of(disk, *below)).collect())
@@ -191,8 +191,10 @@ pub(super) fn load(disk: &dyn Disk, below: Slot) -> Result<RestoredState, Snapsh
 
 /// Returns an error if `name` denotes a complete snapshot for a slot other than `below`.
 pub(super) fn check_name(disk: &dyn Disk, name: &str, below: Slot) -> Result<(), SnapshotError> {
-    let Some(named) = slot_of(name).filter(|named| *named != below) else { return Ok(()) };
-    let what = format!("it covers the slots below {below}, but its name says {named}");
+    let Some(slot_in_name) = slot_of(name).filter(|slot_in_name| *slot_in_name != below) else {
+        return Ok(());
+    };
+    let what = format!("it covers the slots below {below}, but its name says {slot_in_name}");
     Err(SnapshotError::Corrupt { path: disk.path(name), what })
 }
 
@@ -233,9 +235,9 @@ pub(super) fn read(
     let (mut frames, below, configuration, (head, order)) = open(disk, name)?;
     let mut loader = loader(head, configuration.store_version);
     while let Some(chunk) = frames.next_chunk()? {
-        loader.add(&chunk).map_err(|error| frames.corrupt(&error.to_string()))?;
+        loader.add(&chunk).map_err(|error| frames.corruption_error(&error.to_string()))?;
     }
-    let store = loader.finish().map_err(|error| frames.corrupt(&error.to_string()))?;
+    let store = loader.finish().map_err(|error| frames.corruption_error(&error.to_string()))?;
     let file = FileId { below, bytes: frames.length, sum: frames.finish()? };
     Ok((file, RestoredState { below, configuration, order, store }))
 }
@@ -255,7 +257,7 @@ pub(super) fn valid_prefix_len(disk: &dyn Disk, name: &str) -> io::Result<u64> {
 
 /// Lists the corrupt snapshot files that [`load_newest`] skipped. They are newer than `newest`, the
 /// file that it loaded.
-pub(super) fn skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
+pub(super) fn list_skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
     // Ignore a listing error: the corrupt files then stay on disk, and the next startup finds them
     // again.
     let names = disk.list().unwrap_or_default();
@@ -272,12 +274,12 @@ pub(super) fn recycle(disk: &dyn Disk, below: Slot, newest_bytes: u64) -> io::Re
     disk.rename(&name_of(below), SPARE)?;
     let file = disk.open(SPARE)?;
     if file.is_locked_by_reader()? {
-        return remove_if_there(disk, SPARE);
+        return remove_if_exists(disk, SPARE);
     }
     if file.len()? > newest_bytes { file.truncate(newest_bytes) } else { Ok(()) }
 }
 
-pub(super) fn remove_if_there(disk: &dyn Disk, name: &str) -> io::Result<()> {
+pub(super) fn remove_if_exists(disk: &dyn Disk, name: &str) -> io::Result<()> {
     match disk.remove(name) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -294,13 +296,13 @@ pub(super) fn open(
     })?;
     let (kind, bytes) = frames.next()?;
     let Some((version, fields)) = bytes.split_first().filter(|_| kind == HEAD) else {
-        return Err(frames.corrupt("the header is missing"));
+        return Err(frames.corruption_error("the header is missing"));
     };
     Versions::only(VERSION)
         .check("file", *version)
         .map_err(|version| SnapshotError::OtherVersion { path: disk.path(name), version })?;
     let (below, configuration, head): (_, Configuration, _) =
-        borsh::from_slice(fields).map_err(|error| frames.corrupt(&error.to_string()))?;
+        borsh::from_slice(fields).map_err(|error| frames.corruption_error(&error.to_string()))?;
     let cluster = ClusterUuid(configuration.cluster_uuid);
     let is_foreign = disk.owner().is_some_and(|owner| owner.cluster != cluster.0);
     if rules::rule!(SnapshotBelongsToItsCluster, is_foreign) {
@@ -331,7 +333,7 @@ impl Frames {
     /// Checks that nothing follows the end frame. Returns the checksum of the whole file.
     fn finish(self) -> Result<u128, SnapshotError> {
         if self.offset < self.length {
-            return Err(self.corrupt("trailing bytes after the end frame"));
+            return Err(self.corruption_error("trailing bytes after the end frame"));
         }
         Ok(self.hash.digest128())
     }
@@ -342,12 +344,12 @@ impl Frames {
         let (kind, length, crc): (u8, u32, u32) = borsh::from_slice(&header).expect("9 bytes");
         let length = length as usize;
         if length as u64 > self.length.saturating_sub(self.offset) {
-            return Err(self.corrupt(&format!("invalid frame length of {length} bytes")));
+            return Err(self.corruption_error(&format!("invalid frame length of {length} bytes")));
         }
         let mut bytes = vec![0; length];
         self.read(self.offset + header.len() as u64, &mut bytes)?;
         if crc != checksum(self.number, kind, &bytes) {
-            return Err(self.corrupt("bad checksum"));
+            return Err(self.corruption_error("bad checksum"));
         }
         self.number += 1;
         self.offset += (header.len() + length) as u64;
@@ -359,20 +361,20 @@ impl Frames {
         match self.next()? {
             (CHUNK, bytes) => Ok(Some(bytes)),
             (END, _) => Ok(None),
-            (other, _) => Err(self.corrupt(&format!("unknown frame kind {other}"))),
+            (other, _) => Err(self.corruption_error(&format!("unknown frame kind {other}"))),
         }
     }
 
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> Result<(), SnapshotError> {
         self.file.read_at(offset, bytes).map_err(|source| match source.kind() {
-            ErrorKind::UnexpectedEof => self.corrupt("unexpected end of file"),
+            ErrorKind::UnexpectedEof => self.corruption_error("unexpected end of file"),
             _ => SnapshotError::Io { doing: "read", path: self.path.clone(), source },
         })?;
         self.hash.update(bytes);
         Ok(())
     }
 
-    fn corrupt(&self, what: &str) -> SnapshotError {
+    fn corruption_error(&self, what: &str) -> SnapshotError {
         let what = format!("{what} (at byte {})", self.offset);
         SnapshotError::Corrupt { path: self.path.clone(), what }
     }
@@ -418,7 +420,7 @@ impl Writer {
         pace: Option<DiskPacing>,
     ) -> io::Result<Writer> {
         let (name, final_name) = (format!("{final_name}{UNFINISHED}"), final_name.to_owned());
-        remove_if_there(&**disk, &name)?;
+        remove_if_exists(&**disk, &name)?;
         let file = match disk.open(SPARE) {
             Err(error) if error.kind() == ErrorKind::NotFound => disk.create(&name)?,
             spare => {
@@ -463,7 +465,7 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         if !self.is_finished
-            && let Err(error) = remove_if_there(&*self.file.disk, &self.file.name)
+            && let Err(error) = remove_if_exists(&*self.file.disk, &self.file.name)
         {
             tracing::warn!(%error, name = %self.file.name, "cannot remove an unfinished snapshot");
         }

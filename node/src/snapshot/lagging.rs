@@ -34,9 +34,9 @@ pub(super) struct LaggingPeer {
     pub(super) file: FileId,
     pub(super) started_us: u64,
     /// How many bytes of the snapshot file the peer has received.
-    have: u64,
+    received_bytes: u64,
     /// The first slot that the peer needs from the log. It advances once the file is installed.
-    needs: Slot,
+    first_needed_slot: Slot,
     lag_bytes_max: u64,
     /// Above this lag, the log is no longer retained for the peer.
     abandon_lag_bytes: u64,
@@ -55,20 +55,20 @@ impl LaggingPeer {
     pub(super) fn new(
         now_us: u64,
         file: FileId,
-        have: u64,
-        share: &LogMemoryBudget,
+        received_bytes: u64,
+        budget: &LogMemoryBudget,
         lag_bytes: u64,
     ) -> LaggingPeer {
         // Let the lag grow by up to a third of the log's memory budget right away, and by another
         // third as the transfer progresses.
-        let third = share.share_bytes() / 3;
+        let third = budget.share_bytes() / 3;
         LaggingPeer {
             file,
             started_us: now_us,
-            have,
-            needs: file.below,
-            lag_bytes_max: lag_bytes + third.min(STEPS_AHEAD * share.step_bytes()),
-            abandon_lag_bytes: lag_bytes.saturating_add(share.share_bytes()),
+            received_bytes,
+            first_needed_slot: file.below,
+            lag_bytes_max: lag_bytes + third.min(STEPS_AHEAD * budget.step_bytes()),
+            abandon_lag_bytes: lag_bytes.saturating_add(budget.share_bytes()),
             lag_per_byte: (third as f64 / file.bytes.max(1) as f64).min(1.0),
             progress_us: now_us,
             heard_us: now_us,
@@ -84,17 +84,17 @@ impl LaggingPeer {
         (!self.is_installed).then_some(self.file.below)
     }
 
-    pub(super) fn on_report(&mut self, now_us: u64, have: u64) {
-        let gained = have.min(self.file.bytes).saturating_sub(self.have);
+    pub(super) fn on_report(&mut self, now_us: u64, received_bytes: u64) {
+        let gained = received_bytes.min(self.file.bytes).saturating_sub(self.received_bytes);
         self.lag_bytes_max += (gained as f64 * self.lag_per_byte) as u64;
-        (self.have, self.heard_us) = (have, now_us);
+        (self.received_bytes, self.heard_us) = (received_bytes, now_us);
         if gained > 0 || self.is_loading() {
             self.progress_us = now_us;
         }
     }
 
     fn is_loading(&self) -> bool {
-        self.have >= self.file.bytes && !self.is_installed
+        self.received_bytes >= self.file.bytes && !self.is_installed
     }
 
     /// Tracks the peer's progress. Returns false once it has nearly caught up. `is_queued` is true
@@ -105,15 +105,15 @@ impl LaggingPeer {
         now_us: u64,
         view: &PeerView,
         is_queued: bool,
-        leads: bool,
-        share: &LogMemoryBudget,
+        is_leader: bool,
+        budget: &LogMemoryBudget,
         log_bytes: impl Fn(Slot) -> u64,
     ) -> bool {
-        let mut lag_bytes = log_bytes(self.needs);
+        let mut lag_bytes = log_bytes(self.first_needed_slot);
         self.is_installed = view.first_unchosen >= self.file.below;
-        if view.first_unchosen > self.needs {
-            self.needs = view.first_unchosen;
-            let before = std::mem::replace(&mut lag_bytes, log_bytes(self.needs));
+        if view.first_unchosen > self.first_needed_slot {
+            self.first_needed_slot = view.first_unchosen;
+            let before = std::mem::replace(&mut lag_bytes, log_bytes(self.first_needed_slot));
             self.lag_bytes_max = self.lag_bytes_max.saturating_sub((before - lag_bytes) / 2);
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
@@ -128,9 +128,9 @@ impl LaggingPeer {
         if std::mem::replace(&mut self.is_log_retained, is_log_retained) && !is_log_retained {
             tracing::warn!(%peer, lag_bytes, "the peer is not catching up; no longer retaining the log for it");
         }
-        let receives = view.connected || now_us < self.heard_us + SILENT_US;
-        let may_slow = is_log_retained && receives && !self.is_loading() && leads;
-        if !may_slow {
+        let is_receiving = view.connected || now_us < self.heard_us + SILENT_US;
+        let may_throttle = is_log_retained && is_receiving && !self.is_loading() && is_leader;
+        if !may_throttle {
             // Raise the limit to the current lag, so that clients are not throttled later for what
             // they write now.
             self.lag_bytes_max = self.lag_bytes_max.max(lag_bytes);
@@ -138,14 +138,15 @@ impl LaggingPeer {
         let room_bytes = self.lag_bytes_max.saturating_sub(lag_bytes);
         // Use a higher threshold to stop throttling than to start it. Each received piece of the
         // snapshot raises the limit a little, which would otherwise toggle the throttle.
-        let was_slowed = self.room_bytes.is_some();
-        let plenty = share.step_bytes() * (1 + u64::from(was_slowed));
-        let slows = rule!(WritersAreThrottledForPeer, may_slow && room_bytes < plenty);
-        if slows && !was_slowed {
+        let was_throttled = self.room_bytes.is_some();
+        let threshold_bytes = budget.step_bytes() * (1 + u64::from(was_throttled));
+        let should_throttle =
+            rule!(WritersAreThrottledForPeer, may_throttle && room_bytes < threshold_bytes);
+        if should_throttle && !was_throttled {
             tracing::warn!(%peer, "throttling writes so that the peer can catch up");
         }
-        self.room_bytes = slows.then_some(room_bytes);
-        !self.is_installed || lag_bytes > share.step_bytes() / 4
+        self.room_bytes = should_throttle.then_some(room_bytes);
+        !self.is_installed || lag_bytes > budget.step_bytes() / 4
     }
 }
 
@@ -156,13 +157,13 @@ impl Snapshots {
     }
 
     /// Returns the lagging peers for which this node retains log entries and a snapshot file.
-    pub(super) fn served(&self) -> impl Iterator<Item = &LaggingPeer> {
+    pub(super) fn retained_peers(&self) -> impl Iterator<Item = &LaggingPeer> {
         self.lagging.values().filter(|lagging| lagging.is_log_retained)
     }
 
     /// Returns the first slot that a lagging peer needs from the log.
     pub(super) fn first_needed(&self) -> Option<Slot> {
-        self.served().map(|lagging| lagging.needs).min()
+        self.retained_peers().map(|lagging| lagging.first_needed_slot).min()
     }
 
     /// Updates the progress of all lagging peers. If writes must be throttled, returns how many
@@ -176,17 +177,17 @@ impl Snapshots {
         if self.lagging.is_empty() {
             return None;
         }
-        let (views, leads) = (replica.peer_views(now), replica.leading().is_some());
+        let (views, is_leader) = (replica.peer_views(now), replica.leading().is_some());
         let log_bytes = |slot| replica.log_bytes(slot);
         self.lagging.retain(|peer, lagging| {
             let is_queued = connections.queued_bytes(*peer) >= QUEUED_BYTES_LONG;
             let view = views.iter().find(|view| view.node == *peer);
             view.is_some_and(|view| {
-                lagging.tick(now.mono_us, view, is_queued, leads, &self.log_share, log_bytes)
+                lagging.tick(now.mono_us, view, is_queued, is_leader, &self.log_share, log_bytes)
             })
         });
         // Remove any old snapshot file that was kept only for a transfer that has now ended.
-        self.forget_old();
+        self.remove_old_snapshots();
         self.lagging.values().filter_map(|lagging| lagging.room_bytes).min()
     }
 }

@@ -73,7 +73,7 @@ enum Work {
 }
 
 impl LastCopy {
-    pub(super) fn found_on(disk: &dyn Disk) -> LastCopy {
+    pub(super) fn load(disk: &dyn Disk) -> LastCopy {
         // An error is unlikely here: startup just listed this directory successfully.
         let files = Listing::read(disk).unwrap_or_default();
         let recorded = files.stale_peers.iter().map(|peer| (*peer, None));
@@ -115,15 +115,15 @@ impl LastCopy {
     /// Forgets the stale peers whose recorded slot satisfies `is_over`. Returns the task that
     /// removes their records from disk.
     fn forget_stale_peers(&mut self, is_over: impl Fn(Option<Slot>) -> bool) -> Option<Action> {
-        let over = self.stale_peers.iter().filter(|(_, slot)| is_over(**slot));
-        let names = Vec::from_iter(over.map(|(peer, _)| stale_peers::name_of(*peer)));
+        let expired = self.stale_peers.iter().filter(|(_, slot)| is_over(**slot));
+        let names = Vec::from_iter(expired.map(|(peer, _)| stale_peers::name_of(*peer)));
         self.stale_peers.retain(|_, slot| !is_over(*slot));
         (!names.is_empty()).then_some(Action::Remove(names))
     }
 
     /// Returns the next housekeeping task, that is, one that does not depend on a received
     /// snapshot.
-    fn upkeep(&mut self, now: Now, consensus: &Consensus) -> Option<Action> {
+    fn next_housekeeping_action(&mut self, now: Now, consensus: &Consensus) -> Option<Action> {
         if now.mono_us < self.retry_us {
             return None;
         }
@@ -197,10 +197,10 @@ impl Snapshots {
         for slot in self.last_copy.stale_peers.values_mut().filter(|slot| slot.is_none()) {
             *slot = Some(consensus.replica.last_slot().unwrap_or_default().max(below.previous()));
             // Request a new log entry, because an idle cluster would never confirm a later slot.
-            consensus.want_entry();
+            consensus.request_entry();
         }
         match std::mem::take(&mut self.last_copy.work) {
-            Work::Idle => match self.last_copy.upkeep(now, consensus) {
+            Work::Idle => match self.last_copy.next_housekeeping_action(now, consensus) {
                 Some(action) => self.start_task(action),
                 None => self.process_received(now, consensus, connections),
             },
@@ -277,7 +277,7 @@ impl Snapshots {
         // An unreadable header is no evidence of a fork; verification will reject such a file
         // later.
         let contradicts = || {
-            partial_file::order_in(&*self.disk, file)
+            partial_file::read_order(&*self.disk, file)
                 .is_some_and(|order| !consensus.order().can_precede(&order))
         };
         has_data && (!self.last_copy.stale_peers.is_empty() || contradicts())

@@ -59,10 +59,10 @@ impl LogMemoryBudget {
         self.step_bytes
     }
 
-    /// Records the current memory usage. While the node is low on memory (`is_short`), the log may
-    /// use only half of its memory budget.
-    pub fn note_memory(&mut self, is_short: bool, unsynced_bytes: u64, client_bytes: u64) {
-        self.bytes_max = if is_short { self.share_bytes / 2 } else { self.share_bytes };
+    /// Records the current memory usage. While the node is low on memory (`is_memory_low`), the log
+    /// may use only half of its memory budget.
+    pub fn note_memory(&mut self, is_memory_low: bool, unsynced_bytes: u64, client_bytes: u64) {
+        self.bytes_max = if is_memory_low { self.share_bytes / 2 } else { self.share_bytes };
         (self.unsynced_bytes, self.client_bytes) = (unsynced_bytes, client_bytes);
     }
 
@@ -97,19 +97,19 @@ impl LogMemoryBudget {
     ) -> Option<Pace> {
         let bytes = bytes + self.unsynced_bytes;
         self.bytes = bytes;
-        let passed_us = now_us.saturating_sub(std::mem::replace(&mut self.paced_us, now_us));
-        let most = match written {
+        let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut self.paced_us, now_us));
+        let limit_bytes = match written {
             Some(written) => {
                 let left = self.bytes_max.saturating_sub(self.bytes_at_start);
-                let given_out = left as f64 * (1.0 + written.min(1.0)) / 2.0;
-                self.bytes_at_start.saturating_add(given_out as u64)
+                let released_bytes = left as f64 * (1.0 + written.min(1.0)) / 2.0;
+                self.bytes_at_start.saturating_add(released_bytes as u64)
             }
             None => self.bytes_max,
         };
-        let room = Some(most.saturating_sub(bytes))
+        let room = Some(limit_bytes.saturating_sub(bytes))
             .filter(|room| *room <= self.bytes_max / THROTTLE_DIVISOR);
         let left = room.into_iter().chain(peers_room).min()?;
-        let floor = self.step_bytes.saturating_mul(passed_us).div_ceil(FLOOR_US);
+        let floor = self.step_bytes.saturating_mul(elapsed_us).div_ceil(FLOOR_US);
         Some((left.max(floor), (left / 4).clamp(4 << 10, 1 << 20) as usize))
     }
 }
@@ -134,7 +134,7 @@ mod tests {
         let mut bytes = MAX / 2;
         share.pace(0, bytes, None, None);
         share.snapshot_begins();
-        let (mut most, mut halves) = (0, [0, 0]);
+        let (mut limit_bytes, mut halves) = (0, [0, 0]);
         let end_us = snapshot_s * 1_000_000;
         for now_us in (TICK_US..=end_us).step_by(TICK_US as usize) {
             let written = now_us as f64 / end_us as f64;
@@ -145,15 +145,15 @@ mod tests {
             };
             bytes += added;
             halves[usize::from(now_us > end_us / 2)] += added;
-            most = most.max(bytes);
+            limit_bytes = limit_bytes.max(bytes);
         }
-        (most, halves[0], halves[1])
+        (limit_bytes, halves[0], halves[1])
     }
 
     #[test]
     fn log_stays_within_its_share_and_writers_never_stop() {
-        let (most, first, second) = race(500 << 20, 10);
-        assert!(most <= MAX, "{most} bytes");
+        let (limit_bytes, first, second) = race(500 << 20, 10);
+        assert!(limit_bytes <= MAX, "{limit_bytes} bytes");
         assert!(first < 4 * second && second > MAX / 16, "{first} bytes, then {second}");
     }
 
@@ -203,7 +203,7 @@ mod tests {
             }
             snapshots.tick(NOW, &mut engine, &NullSender, 0);
         }
-        assert!(engine.replica.log_memory_bytes() < 2 << 20 && engine.waits_for_memory);
+        assert!(engine.replica.log_memory_bytes() < 2 << 20 && engine.is_waiting_for_memory);
         let missing = Message::Chosen { first: Slot(1), values: vec![Value::Noop] };
         assert!(snapshots.admits(&missing, &engine));
     }
@@ -224,7 +224,7 @@ mod tests {
             engine.received(NOW, paxos::Envelope { from: NodeId(1), to: NodeId(2), message });
             engine.run_iteration(NOW, &mut Effects::default());
             snapshots.tick_with_data(NOW, engine, 10);
-            (engine.waits_for_memory, snapshots.admits(&accept, engine))
+            (engine.is_waiting_for_memory, snapshots.admits(&accept, engine))
         };
         assert_eq!(learn(&mut engine, 1, &["SETRANGE", "k", "4000000", "x"]), (false, true));
         assert_eq!(learn(&mut engine, 2, &["FLUSHALL"]), (true, true));

@@ -17,7 +17,7 @@ use crate::wire::FileId;
 
 pub(super) struct PartialFile {
     pub(super) file: FileId,
-    here: SequentialFile,
+    writer: SequentialFile,
 }
 
 impl PartialFile {
@@ -25,8 +25,8 @@ impl PartialFile {
     /// because the disk may have space for only one.
     pub(super) fn open(disk: &Arc<dyn Disk>, file: FileId) -> io::Result<PartialFile> {
         let name = name_of_incoming(&file);
-        file::remove_if_there(&**disk, file::SPARE)?;
-        for other in names(&**disk)?.iter().filter(|other| **other != name) {
+        file::remove_if_exists(&**disk, file::SPARE)?;
+        for other in partial_file_names(&**disk)?.iter().filter(|other| **other != name) {
             disk.remove(other)?;
         }
         let handle = match disk.open(&name) {
@@ -34,17 +34,20 @@ impl PartialFile {
             opened => opened?,
         };
         sync_directory(&**disk)?;
-        let have = file::valid_prefix_len(&**disk, &name)?.min(file.bytes);
-        Ok(PartialFile { file, here: SequentialFile::new(disk, name, handle, have, None) })
+        let received_bytes = file::valid_prefix_len(&**disk, &name)?.min(file.bytes);
+        Ok(PartialFile {
+            file,
+            writer: SequentialFile::new(disk, name, handle, received_bytes, None),
+        })
     }
 
     /// Appends a received piece of the file if it starts exactly where the received data ends, and
     /// ignores it otherwise. Returns how many bytes of the file are now on disk.
-    pub(super) fn take(&mut self, offset: u64, bytes: &[u8]) -> io::Result<u64> {
-        if offset == self.here.length && bytes.len() as u64 <= self.file.bytes - offset {
-            self.here.append(bytes)?;
+    pub(super) fn append_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<u64> {
+        if offset == self.writer.length && bytes.len() as u64 <= self.file.bytes - offset {
+            self.writer.append(bytes)?;
         }
-        Ok(self.here.length)
+        Ok(self.writer.length)
     }
 
     /// Verifies the complete file and gives it its final name. Returns the configuration in effect
@@ -52,28 +55,28 @@ impl PartialFile {
     /// Verification builds no store, because the old store still occupies the memory.
     pub(super) fn finish(mut self) -> io::Result<Result<Box<Configuration>, String>> {
         assert!(
-            self.here.length == self.file.bytes,
+            self.writer.length == self.file.bytes,
             "the file must be complete before it is verified"
         );
-        self.here.end()?;
-        let disk = &*self.here.disk;
-        let bad = match file::verify(disk, &self.here.name) {
+        self.writer.end()?;
+        let disk = &*self.writer.disk;
+        let reason = match file::verify(disk, &self.writer.name) {
             Err(error) => error.to_string(),
             Ok((found, _)) if rule!(OfferedChecksumIsVerified, found != self.file) => {
                 "the content differs from the file that the sender offered".to_owned()
             }
             Ok((_, configuration)) => {
-                self.here.publish(&name_of(self.file.below))?;
+                self.writer.publish(&name_of(self.file.below))?;
                 return Ok(Ok(Box::new(configuration)));
             }
         };
-        disk.remove(&self.here.name)?;
-        Ok(Err(bad))
+        disk.remove(&self.writer.name)?;
+        Ok(Err(reason))
     }
 }
 
 /// Reads the batch ordering state from a received file's header. `None` if the header is invalid.
-pub(super) fn order_in(disk: &dyn Disk, file: FileId) -> Option<Order> {
+pub(super) fn read_order(disk: &dyn Disk, file: FileId) -> Option<Order> {
     let (_, below, _, (_, order)) = file::open(disk, &name_of_incoming(&file)).ok()?;
     (below == file.below).then_some(order)
 }
@@ -83,7 +86,7 @@ fn name_of_incoming(file: &FileId) -> String {
     format!("{INCOMING}{:020}-{bytes}-{sum:032x}{UNFINISHED}", below.0)
 }
 
-fn names(disk: &dyn Disk) -> io::Result<Vec<String>> {
+fn partial_file_names(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let mut names = disk.list()?;
     names.retain(|name| name.starts_with(INCOMING));
     Ok(names)
@@ -92,10 +95,10 @@ fn names(disk: &dyn Disk) -> io::Result<Vec<String>> {
 /// Removes partially received files that cover only slots below `below`. If `below` is `None`,
 /// removes all partially received files.
 pub(super) fn forget(disk: &dyn Disk, below: Option<Slot>) -> io::Result<()> {
-    for name in names(disk)? {
+    for name in partial_file_names(disk)? {
         let slot = name.strip_prefix(INCOMING).and_then(|rest| rest.get(..20)?.parse().ok());
         if below.is_none_or(|below| slot.is_none_or(|slot: u64| slot <= below.0)) {
-            file::remove_if_there(disk, &name)?;
+            file::remove_if_exists(disk, &name)?;
         }
     }
     Ok(())

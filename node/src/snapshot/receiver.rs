@@ -35,7 +35,7 @@ pub(super) struct Incoming {
     file: FileId,
     from: NodeId,
     /// How many bytes of the file are on disk.
-    have: u64,
+    received_bytes: u64,
     stage: Stage,
     part_bytes: u64,
     timeout_us: u64,
@@ -61,8 +61,10 @@ enum Stage {
 
 impl Incoming {
     fn fetch(&self, peer: NodeId, length: u64, connections: &dyn PartSender) {
-        connections
-            .send(peer, TransferMessage::Fetch { file: self.file, offset: self.have, length });
+        connections.send(
+            peer,
+            TransferMessage::Fetch { file: self.file, offset: self.received_bytes, length },
+        );
     }
 
     /// Handles a peer's offer of the snapshot that is already being fetched. If the next piece is
@@ -132,7 +134,7 @@ impl Snapshots {
         self.incoming = Some(Incoming {
             file,
             from,
-            have: 0,
+            received_bytes: 0,
             stage: Stage::Opening,
             part_bytes: PART_BYTES_MIN,
             timeout_us: TIMEOUT_US_MIN,
@@ -146,7 +148,7 @@ impl Snapshots {
     pub(super) fn on_part(&mut self, now: Now, file: FileId, offset: u64, bytes: Bytes) {
         let Some(incoming) = self.incoming_of(file) else { return };
         let Stage::Requested { first_us, .. } = incoming.stage else { return };
-        if offset != incoming.have {
+        if offset != incoming.received_bytes {
             return;
         }
         let took_us = now.mono_us.saturating_sub(first_us);
@@ -163,32 +165,32 @@ impl Snapshots {
 
     /// Aborts the snapshot transfer if its sender no longer has the file. The partial file stays on
     /// disk.
-    pub(super) fn on_gone(&mut self, from: NodeId, file: FileId) {
+    pub(super) fn on_file_unavailable(&mut self, from: NodeId, file: FileId) {
         self.incoming.take_if(|incoming| {
             (incoming.from, incoming.file) == (from, file) && incoming.stage != Stage::Loading
         });
     }
 
-    /// Handles the snapshot thread's report that `have` bytes of the file are on disk.
+    /// Handles the snapshot thread's report that `received_bytes` bytes of the file are on disk.
     pub(super) fn on_received(
         &mut self,
         now: Now,
         file: FileId,
-        have: u64,
+        received_bytes: u64,
         connections: &dyn PartSender,
     ) {
         let Some(incoming) = self.incoming_of(file) else { return };
         match incoming.stage {
             Stage::Opening => {
                 let (peer, FileId { below, bytes, .. }) = (incoming.from, file);
-                tracing::info!(%peer, %below, bytes, have, "fetching a snapshot");
+                tracing::info!(%peer, %below, bytes, received_bytes, "fetching a snapshot");
             }
             Stage::Writing => {}
             // This result belongs to an earlier transfer of the same file.
             Stage::Requested { .. } | Stage::Loading => return,
         }
-        incoming.have = have;
-        if have == file.bytes {
+        incoming.received_bytes = received_bytes;
+        if received_bytes == file.bytes {
             incoming.stage = Stage::Loading;
             let from = incoming.from;
             return self.last_copy.on_received(file, from);
@@ -229,18 +231,18 @@ impl Snapshots {
         Some(incoming.from)
     }
 
-    /// Ends a failed snapshot transfer. `bad` is true if the file's content is corrupt, and false
-    /// if this node could not write the file.
+    /// Ends a failed snapshot transfer. `is_corrupt` is true if the file's content is corrupt, and
+    /// false if this node could not write the file.
     pub(super) fn on_receive_failed(
         &mut self,
         now: Now,
         file: FileId,
-        bad: bool,
+        is_corrupt: bool,
         connections: &dyn PartSender,
     ) {
         let Some(from) = self.end_incoming(now, file, false) else { return };
         self.paused_until_us.insert(from, now.mono_us + BACKOFF_US);
-        if bad {
+        if is_corrupt {
             connections.send(from, TransferMessage::Unusable(file));
         }
     }

@@ -32,9 +32,9 @@ impl Snapshots {
             self.schedule.retry_us.get_or_insert(now.mono_us);
         }
         // Prefer the file that the peer was last fetching, because it may already have part of it.
-        let begun = self.lagging.get(&peer).and_then(LaggingPeer::fetched_below);
-        let begun = begun.filter(|below| self.kept.contains_key(below));
-        match begun.or(self.kept.keys().next_back().copied()) {
+        let in_progress = self.lagging.get(&peer).and_then(LaggingPeer::fetched_below);
+        let in_progress = in_progress.filter(|below| self.kept.contains_key(below));
+        match in_progress.or(self.kept.keys().next_back().copied()) {
             Some(below) => self.offer(peer, below, replica, connections),
             None if self.writing.is_some() => {}
             None => {

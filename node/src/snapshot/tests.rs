@@ -35,7 +35,7 @@ pub(super) fn tasks(below: Slot, value_bytes: usize) -> Vec<SnapshotTask> {
     vec![SnapshotTask::write(RestoredState {
         below,
         store,
-        ..RestoredState::nothing(Configuration::default())
+        ..RestoredState::empty(Configuration::default())
     })]
 }
 
@@ -119,7 +119,7 @@ fn snapshot_that_fails_verification_is_not_published() {
         Configuration { store_version: store::STORE_VERSION_NEWEST, ..Configuration::default() };
     let done = Vec::from_iter(files.work(SnapshotTask::write(RestoredState {
         below: Slot(10),
-        ..RestoredState::nothing(other_version)
+        ..RestoredState::empty(other_version)
     })));
     assert!(matches!(done[..], [Done::WriteFailed { .. }]), "{} reports", done.len());
     assert_eq!(names(&*disk), Vec::<String>::new());
@@ -324,7 +324,7 @@ pub(super) fn node_with_snapshot(id: NodeId, below: Slot) -> Engine {
     let on_disk = OnDisk { snapshot_below: below, ..OnDisk::default() };
     let replica =
         Replica::start(Settings::new(id, 7, 0), configuration(), on_disk, NOW, &mut output);
-    let loaded = RestoredState { below, ..RestoredState::nothing(configuration()) };
+    let loaded = RestoredState { below, ..RestoredState::empty(configuration()) };
     Engine::new(replica, loaded, config::Behaviour::default(), ProcessId::default(), output, NOW)
 }
 
@@ -372,7 +372,7 @@ pub(super) fn installed(below: u64) -> [Done; 2] {
     let (below, in_effect) = (Slot(below), configuration());
     let file = FileId { below, bytes: 9, sum: 1 };
     let configuration = Box::new(in_effect.clone());
-    let loaded = Box::new(RestoredState { below, ..RestoredState::nothing(in_effect) });
+    let loaded = Box::new(RestoredState { below, ..RestoredState::empty(in_effect) });
     [Done::Verified { file, configuration }, Done::RestoredState { file, loaded }]
 }
 
@@ -389,7 +389,7 @@ fn write(appender: &mut Appender) -> Result<(), journal::Error> {
 fn run_iteration(engine: &mut Engine, appender: &mut Appender) {
     let mut effects = Effects::default();
     engine.run_iteration(NOW, &mut effects);
-    appender.take(
+    appender.enqueue(
         Append::of(&mut effects, &PeerDisks::default()).expect("the iteration produced records"),
     );
 }
@@ -470,7 +470,7 @@ fn install_with_unapplied_chosen_slots_keeps_store_and_replica_in_step() {
         if engine.discard_store(NOW, Slot(below), &configuration()) {
             engine.install(
                 NOW,
-                RestoredState { below: Slot(below), ..RestoredState::nothing(configuration()) },
+                RestoredState { below: Slot(below), ..RestoredState::empty(configuration()) },
             );
         }
         let mut effects = Effects::default();

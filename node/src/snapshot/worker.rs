@@ -123,12 +123,12 @@ impl Files {
         Files { disk, incoming: None, pace: None }
     }
 
-    /// Runs one task. While writing a snapshot, also runs the tasks that arrive on `later`.
+    /// Runs one task. While writing a snapshot, also runs the tasks that arrive on `pending_tasks`.
     /// [`SnapshotTask::Load`] cancels the write.
     pub(super) fn work_and_serve(
         &mut self,
         task: SnapshotTask,
-        later: &Receiver<SnapshotTask>,
+        pending_tasks: &Receiver<SnapshotTask>,
         report: &mut dyn FnMut(Done),
     ) {
         let SnapshotTask::Write(snapshot) = task else {
@@ -136,7 +136,7 @@ impl Files {
         };
         let mut load = None;
         let done = self.write(*snapshot, &mut |files| {
-            for task in later.try_iter() {
+            for task in pending_tasks.try_iter() {
                 if matches!(task, SnapshotTask::Load(_)) {
                     load = Some(task);
                     return false;
@@ -151,12 +151,12 @@ impl Files {
         memory::reclaim_freed();
     }
 
-    /// Writes a snapshot file. Calls `continues` after each snapshot chunk. If that returns false,
-    /// removes the unfinished file and returns `None`.
+    /// Writes a snapshot file. Calls `should_continue` after each snapshot chunk. If that returns
+    /// false, removes the unfinished file and returns `None`.
     fn write(
         &mut self,
         snapshot: NewSnapshot,
-        continues: &mut dyn FnMut(&mut Files) -> bool,
+        should_continue: &mut dyn FnMut(&mut Files) -> bool,
     ) -> Option<Done> {
         let NewSnapshot { state, started_us, written_bytes } = snapshot;
         let (head, pace) = (state.head(), self.pace.clone());
@@ -167,7 +167,7 @@ impl Files {
             store.snapshot_chunks(|chunk| {
                 writer.chunk(chunk)?;
                 written_bytes.fetch_add(chunk.len(), Ordering::Relaxed);
-                is_wanted = continues(self);
+                is_wanted = should_continue(self);
                 if is_wanted {
                     Ok(())
                 } else {
@@ -179,7 +179,7 @@ impl Files {
         });
         is_wanted.then(|| match written {
             Ok(bytes) => Done::Written { below, bytes, started_us },
-            Err(error) => self.write_failed(below, error),
+            Err(error) => self.on_write_error(below, error),
         })
     }
 
@@ -204,9 +204,9 @@ impl Files {
             }
             SnapshotTask::Remove { below } => self.remove(below),
             SnapshotTask::Receive { file, offset, bytes } => {
-                Some(match self.take(file, offset, &bytes) {
+                Some(match self.append_received(file, offset, &bytes) {
                     Ok(have) => Done::Received { file, have },
-                    Err(error) => self.receive_failed(file, &error),
+                    Err(error) => self.on_receive_error(file, &error),
                 })
             }
             SnapshotTask::Verify(file) => {
@@ -214,7 +214,7 @@ impl Files {
                 Some(match incoming.finish() {
                     Ok(Ok(configuration)) => Done::Verified { file, configuration },
                     Ok(Err(error)) => Done::ReceiveFailed { file, error, bad: true },
-                    Err(error) => self.receive_failed(file, &error),
+                    Err(error) => self.on_receive_error(file, &error),
                 })
             }
             SnapshotTask::Load(file) => Some(match file::load(&*self.disk, file.below) {
@@ -239,13 +239,13 @@ impl Files {
         let removed = below.map_or(Ok(()), |below| self.disk.remove(&name_of(below)));
         cleanup_result(
             "remove a snapshot",
-            removed.and(file::remove_if_there(&*self.disk, file::SPARE)),
+            removed.and(file::remove_if_exists(&*self.disk, file::SPARE)),
         )
     }
 
     /// Deletes the partially received file. After a write error, its data may look intact when read
     /// back even though it never reached the disk (PITFALLS 2).
-    fn receive_failed(&mut self, file: FileId, error: &io::Error) -> Done {
+    fn on_receive_error(&mut self, file: FileId, error: &io::Error) -> Done {
         self.incoming = None;
         self.forget(None);
         failure_result(error, |error| Done::ReceiveFailed { file, error, bad: false })
@@ -253,15 +253,15 @@ impl Files {
 
     /// Appends received bytes to the incoming snapshot file, or ignores them if `offset` is not the
     /// file's current end. Returns how many bytes of the file are now on disk.
-    fn take(&mut self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<u64> {
+    fn append_received(&mut self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<u64> {
         let known = self.incoming.take().filter(|incoming| incoming.file == file);
         let incoming = known.map_or_else(|| PartialFile::open(&self.disk, file), Ok)?;
-        self.incoming.insert(incoming).take(offset, bytes)
+        self.incoming.insert(incoming).append_at(offset, bytes)
     }
 
     /// Reports that a snapshot could not be written. The disk may be full, so this also removes
     /// partial files that no transfer is using.
-    fn write_failed(&mut self, below: Slot, error: io::Error) -> Done {
+    fn on_write_error(&mut self, below: Slot, error: io::Error) -> Done {
         if self.incoming.is_none() {
             self.forget(None);
         }
@@ -278,9 +278,9 @@ impl Files {
 
 /// Handles the result of removing or renaming an old file. The node continues after an error,
 /// unless it was a failed fsync.
-fn cleanup_result(doing: &str, result: io::Result<()>) -> Option<Done> {
+fn cleanup_result(action: &str, result: io::Result<()>) -> Option<Done> {
     let error = result.err()?;
-    tracing::warn!(%error, "cannot {doing}");
+    tracing::warn!(%error, "cannot {action}");
     is_failed_sync(&error).then(|| Done::SyncFailed { error: error.to_string() })
 }
 

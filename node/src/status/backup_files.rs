@@ -28,8 +28,9 @@ pub(crate) struct JobFiles<'a> {
 impl JobFiles<'_> {
     pub(crate) fn settings(&self) -> Result<Settings> {
         let path = self.deploy_dir.join(SETTINGS);
-        let doing = || format!("cannot read {}", path.display());
-        serde_json::from_slice(&fs::read(&path).with_context(doing)?).with_context(doing)
+        let error_context = || format!("cannot read {}", path.display());
+        serde_json::from_slice(&fs::read(&path).with_context(error_context)?)
+            .with_context(error_context)
     }
 
     pub(crate) fn environment(&self) -> Result<Environment> {

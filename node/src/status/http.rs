@@ -162,7 +162,7 @@ impl Endpoints {
     /// Whether `host` is an IP address, `localhost`, or a member's name. Any other name may belong
     /// to a third-party website that has pointed it at this node (DNS rebinding). An operator's
     /// browser would then expose the response to that site's scripts.
-    fn is_known(&self, host: &str) -> bool {
+    fn is_known_host(&self, host: &str) -> bool {
         let is_address = host.parse::<SocketAddr>().is_ok()
             || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         let name = split_address(host).0;
@@ -230,7 +230,7 @@ impl Endpoints {
                  addresses.\n"
             ));
         }
-        let unknown = request.hosts.iter().find(|host| !self.is_known(host))?;
+        let unknown = request.hosts.iter().find(|host| !self.is_known_host(host))?;
         Some(format!(
             "this node does not serve this endpoint under the host name `{unknown}`, because the \
              name may belong to a third-party website. Use the node's IP address, or its \
@@ -242,7 +242,7 @@ impl Endpoints {
         match (self.latest_status.check_age(), self.latest_status.published()) {
             (Err(reason), _) => HttpResponse::plain(503, reason + "\n"),
             (Ok(()), None) => {
-                HttpResponse::plain(200, format!("ok: {}\n", self.latest_status.loading()))
+                HttpResponse::plain(200, format!("ok: {}\n", self.latest_status.loading_message()))
             }
             (Ok(()), Some(_)) => HttpResponse::plain(200, "ok\n"),
         }
@@ -279,15 +279,15 @@ const ENDPOINT_LIST: &str = "/         cluster status page\n\
 /// Resolves the addresses of new members within a second, and refreshes all of them every minute.
 async fn resolve_members_periodically(pages: Arc<Endpoints>) {
     let mut known = BTreeSet::new();
-    let mut looked_up = Instant::now();
+    let mut last_lookup_at = Instant::now();
     loop {
         if let Ok(status) = pages.latest_status.newest() {
             let hosts = member_hosts(&status.configuration.members);
-            if hosts != known || looked_up.elapsed() > Duration::from_secs(60) {
+            if hosts != known || last_lookup_at.elapsed() > Duration::from_secs(60) {
                 let members = resolve(&hosts).await;
                 *pages.members.write().expect("lock is not poisoned") = members;
                 known = hosts;
-                looked_up = Instant::now();
+                last_lookup_at = Instant::now();
             }
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -30,7 +30,7 @@ pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
     let files = Rolling::open(dir, config.trace.files_max, config.trace.file_bytes_max)
         .with_context(|| format!("cannot write log files to the directory {}", dir.display()))?;
     let filter = &config.trace.filter;
-    let filter = monitoring::logging::filter(filter)
+    let filter = monitoring::logging::parse_filter(filter)
         .map_err(|error| anyhow!("trace.filter = \"{filter}\" is not valid: {error}"))?;
     let (queue, guard) = start_queue(files);
     LOST_LINES.get_or_init(|| queue.error_counter());
@@ -44,7 +44,7 @@ pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
 
 /// Sets the filter that decides which messages the node writes to its log file.
 pub(crate) fn set_filter(text: &str) -> Result<()> {
-    let filter = monitoring::logging::filter(text).map_err(anyhow::Error::msg)?;
+    let filter = monitoring::logging::parse_filter(text).map_err(anyhow::Error::msg)?;
     SET_FILTER.get().context("this process has no log file")?(filter);
     Ok(())
 }
@@ -101,7 +101,7 @@ mod tests {
     fn lost_lines_are_counted_and_the_last_line_is_written() {
         let disk = Disk::default();
         let (queue, guard) = start_queue(disk.clone());
-        let filter = monitoring::logging::filter("off,node::status::logging=info").unwrap();
+        let filter = monitoring::logging::parse_filter("off,node::status::logging=info").unwrap();
         LOST_LINES.get_or_init(|| queue.error_counter());
         let _ = monitoring::logging::start(filter, queue);
         let hanging = disk.0.lock().unwrap();

@@ -124,7 +124,9 @@ impl Metrics {
         let requests = table::OPS.iter().flat_map(codes);
         let seconds = |op: &&str| e.histogram_with(&table::CLIENT_REQUEST_DURATION, &[op]);
         Metrics {
-            requests: requests.map(|of| e.counter_with(&table::CLIENT_REQUESTS, &of)).collect(),
+            requests: requests
+                .map(|labels| e.counter_with(&table::CLIENT_REQUESTS, &labels))
+                .collect(),
             request_seconds: table::OPS.iter().map(seconds).collect(),
             sync_seconds: e.histogram(&table::JOURNAL_SYNC_DURATION),
             recent_syncs: RecentLatency::default(),

@@ -218,7 +218,7 @@ fn decode_in_pieces(bytes: &[u8], piece: usize) -> Result<Vec<Frame>, WireError>
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     let mut frames = Vec::new();
     for piece in bytes.chunks(piece.max(1)) {
-        decoder.spare().extend_from_slice(piece);
+        decoder.receive_buffer().extend_from_slice(piece);
         while let Some(frame) = decoder.next_frame()? {
             frames.push(frame);
         }
@@ -313,14 +313,14 @@ fn kind_index_matches_message_kinds() {
 fn claimed_length_allocates_no_memory() {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     let length = u32::try_from(FRAME_BYTES_MAX - FRAME_HEAD_LEN).expect("fits");
-    decoder.spare().put_u32_le(length);
-    decoder.spare().put_u32_le(0);
+    decoder.receive_buffer().put_u32_le(length);
+    decoder.receive_buffer().put_u32_le(0);
     assert_eq!(decoder.next_frame(), Ok(None));
-    assert!(decoder.spare().capacity() <= 2 * READ_BYTES);
+    assert!(decoder.receive_buffer().capacity() <= 2 * READ_BYTES);
 
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
-    decoder.spare().put_u32_le(length + 1);
-    decoder.spare().put_u32_le(0);
+    decoder.receive_buffer().put_u32_le(length + 1);
+    decoder.receive_buffer().put_u32_le(0);
     assert!(matches!(decoder.next_frame(), Err(WireError::TooLong { .. })));
 }
 
@@ -420,7 +420,7 @@ fn unknown_rejection_code_is_decoded() {
 #[test]
 fn newest_common_version_is_negotiated() {
     let ours = Versions::only(8);
-    let agree = |oldest, newest| ours.agree(Versions { oldest, newest });
+    let agree = |oldest, newest| ours.negotiate(Versions { oldest, newest });
     assert_eq!(agree(8, 8), Some(8));
     assert_eq!(agree(8, 9), Some(8));
     assert_eq!(agree(9, 10), None);
@@ -437,7 +437,7 @@ fn only_large_payloads_are_slices_of_the_receive_buffer() {
             values: vec![Value::Batch { id: BatchId::default(), payload: vec![1; len].into() }],
         };
         let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
-        decoder.spare().extend_from_slice(&encode(&Frame::Paxos(message)));
+        decoder.receive_buffer().extend_from_slice(&encode(&Frame::Paxos(message)));
         let buffer = decoder.buffer.as_ptr_range();
         let frame = decoder.next_frame().expect("decode").expect("a complete frame");
         let Frame::Paxos(Message::Chosen { values, .. }) = frame else {

@@ -243,7 +243,7 @@ impl<'a> Run<'a> {
             LogCommand::Postponable(write, dry_run) => {
                 match self.write_or_postpone(store, write, dry_run, &mut output) {
                     Some(cost) => Applied::Write(write, cost),
-                    None => self.postponed(write),
+                    None => self.postponed_outcome(write),
                 }
             }
             LogCommand::Rejected => Applied::Rejected,
@@ -297,7 +297,7 @@ impl<'a> Run<'a> {
         let Origin { applying, sender, protocol, .. } = self.origin;
         let Output { reply, reply_bytes_max, local_replies, log } = output;
         reply.restart(protocol, *reply_bytes_max);
-        let earned = |dry_run: DryRun| {
+        let extra_steps = |dry_run: DryRun| {
             rule!(
                 WriteAfterDryRunHasLimit,
                 (dry_run.steps as usize).saturating_mul(2),
@@ -306,16 +306,16 @@ impl<'a> Run<'a> {
         };
         let steps = store
             .steps_before_postponing(command.encoded().len())
-            .saturating_add(dry_run.map_or(0, earned));
-        let drawn = store.begin_command(applying);
-        let seed = dry_run.map_or(drawn, |dry_run| dry_run.seed);
+            .saturating_add(dry_run.map_or(0, extra_steps));
+        let fresh_seed = store.begin_command(applying);
+        let seed = dry_run.map_or(fresh_seed, |dry_run| dry_run.seed);
         let cost =
             store.apply_or_postpone(seed, (sender, command), steps, local_replies, log, reply);
         self.postponed_seed = cost.is_none().then_some(seed);
         cost
     }
 
-    fn postponed(&mut self, write: Command<'a>) -> Applied<'a> {
+    fn postponed_outcome(&mut self, write: Command<'a>) -> Applied<'a> {
         Applied::Postponed(write, self.postponed_seed.take().expect("the write was postponed"))
     }
 
@@ -353,7 +353,7 @@ impl<'a> Run<'a> {
         let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.user_id);
         let Some(cost) = cost else {
             rule!(PostponedChunkKeepsItsNumber, (), instead_of = use_number());
-            return self.postponed(first);
+            return self.postponed_outcome(first);
         };
         let reply_bytes = output.reply.len_bytes();
         if head.kind == ChunkKind::MayBlock

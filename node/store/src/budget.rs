@@ -89,7 +89,7 @@ pub(crate) struct Budget {
     /// ends.
     changed_bytes: Cell<usize>,
     /// Temporary memory used by the currently running commands.
-    held_bytes: Cell<usize>,
+    temporary_bytes: Cell<usize>,
     peak_bytes: Cell<usize>,
 }
 
@@ -101,7 +101,7 @@ impl Budget {
             cancel: None,
             bytes_max,
             changed_bytes: 0.into(),
-            held_bytes: 0.into(),
+            temporary_bytes: 0.into(),
             peak_bytes: 0.into(),
         }
     }
@@ -163,7 +163,7 @@ impl Budget {
 
     /// Charges for temporary memory until the command ends. Call this before allocating the memory.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), Limit> {
-        self.held_bytes.set(self.held_bytes.get().saturating_add(bytes));
+        self.temporary_bytes.set(self.temporary_bytes.get().saturating_add(bytes));
         self.check_memory()
     }
 
@@ -198,9 +198,9 @@ impl Budget {
 
     /// Runs one command, then releases the charge for its temporary memory.
     pub(crate) fn for_command<T>(&self, command: impl FnOnce() -> T) -> T {
-        let held_bytes = self.held_bytes.get();
+        let held_bytes = self.temporary_bytes.get();
         let result = command();
-        self.held_bytes.set(held_bytes);
+        self.temporary_bytes.set(held_bytes);
         result
     }
 
@@ -219,7 +219,7 @@ impl Budget {
     }
 
     fn used_bytes(&self) -> usize {
-        self.changed_bytes.get().saturating_add(self.held_bytes.get())
+        self.changed_bytes.get().saturating_add(self.temporary_bytes.get())
     }
 
     fn check_memory(&self) -> Result<(), Limit> {

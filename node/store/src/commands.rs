@@ -55,9 +55,9 @@ use std::sync::LazyLock;
 
 pub use access::{authorize, has_unknown_password};
 pub use acl::{check_permissions, check_rules, forbidden_setting};
-pub use blocking::{Awaited, BlockingCall, Readiness};
+pub use blocking::{AwaitedKey, BlockingCall, Readiness};
 pub use blocks::{Block, BlockReader};
-pub use cluster::{moved, split_address};
+pub use cluster::{moved_error, split_address};
 pub use entry_points::Cost;
 pub use pubsub::SubscriberUpdate;
 pub use scripting::clear_compiled_scripts;
@@ -166,7 +166,7 @@ fn first_bucket(name: &[u8]) -> usize {
 /// Looks up a command in the table and checks its arity.
 pub fn check(command: Command<'_>) -> Result<&'static Spec, Reply> {
     let spec = find(command)?;
-    if !spec.accepts(command.len()) {
+    if !spec.accepts_argument_count(command.len()) {
         return Err(wrong_number_of_arguments(spec.name));
     }
     Ok(spec)
@@ -239,17 +239,18 @@ pub fn find(command: Command<'_>) -> Result<&'static Spec, Reply> {
     }
     let Some(subcommand) = command.words().nth(1) else { return Ok(container) };
     let prefix = container.name.len() + 1;
-    let is_called = |spec: &&Spec| subcommand.eq_ignore_ascii_case(&spec.name.as_bytes()[prefix..]);
-    let found = container.subcommands.iter().find(is_called);
+    let matches_subcommand =
+        |spec: &&Spec| subcommand.eq_ignore_ascii_case(&spec.name.as_bytes()[prefix..]);
+    let found = container.subcommands.iter().find(matches_subcommand);
     found.map(|spec| spec.variant_for(command)).ok_or_else(|| {
-        let called = for_display(command.name()).to_ascii_uppercase();
-        let subcommand = truncated(subcommand, 128);
-        Reply::error(format!("ERR unknown subcommand '{subcommand}'. Try {called} HELP."))
+        let command_name = for_display(command.name()).to_ascii_uppercase();
+        let subcommand = truncate_for_display(subcommand, 128);
+        Reply::error(format!("ERR unknown subcommand '{subcommand}'. Try {command_name} HELP."))
     })
 }
 
 fn unknown_command(command: Command<'_>) -> Reply {
-    let name = truncated(command.name(), 128);
+    let name = truncate_for_display(command.name(), 128);
     if let Some(feature) = unsupported::missing_feature(&name) {
         return Reply::error(format!(
             "ERR unknown command '{name}': this store does not have {feature}. Keep such data in Redis"
@@ -260,12 +261,13 @@ fn unknown_command(command: Command<'_>) -> Reply {
         if arguments.len() >= 128 {
             break;
         }
-        arguments.push_str(&format!("'{}' ", truncated(argument, 128 - arguments.len())));
+        arguments
+            .push_str(&format!("'{}' ", truncate_for_display(argument, 128 - arguments.len())));
     }
     Reply::error(format!("ERR unknown command '{name}', with args beginning with: {arguments}"))
 }
 
-fn truncated(text: &[u8], length_max: usize) -> String {
+fn truncate_for_display(text: &[u8], length_max: usize) -> String {
     for_display(&text[..text.len().min(length_max)])
 }
 

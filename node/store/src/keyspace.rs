@@ -62,7 +62,7 @@ pub(crate) struct Keyspace {
     databases: Box<[Database; USERS as usize + 1]>,
     /// A bitmask of the databases that were ever modified. Per-command loops visit only these,
     /// which is faster because most clusters use a single database.
-    used: u32,
+    used_databases: u32,
     pub(crate) key_versions: KeyVersions,
     undo: Undo,
     pub(crate) effects: Effects,
@@ -84,13 +84,13 @@ impl Keyspace {
     }
 
     fn database_mut(&mut self, db: u8) -> &mut Database {
-        self.used |= 1 << db;
+        self.used_databases |= 1 << db;
         &mut self.databases[usize::from(db)]
     }
 
     /// Returns the numbers of the databases below `end` that may have records, in ascending order.
     pub(crate) fn used_below(&self, end: u8) -> impl Iterator<Item = u8> + use<> {
-        let mut bits = self.used & ((1 << end) - 1);
+        let mut bits = self.used_databases & ((1 << end) - 1);
         std::iter::from_fn(move || {
             let lowest = (bits != 0).then(|| bits.trailing_zeros() as u8)?;
             bits &= bits - 1;
@@ -99,7 +99,7 @@ impl Keyspace {
     }
 
     /// Returns the databases that clients can select.
-    pub(crate) fn visible(&self) -> &[Database] {
+    pub(crate) fn visible_databases(&self) -> &[Database] {
         &self.databases[..DATABASES.into()]
     }
 
@@ -140,17 +140,17 @@ impl Keyspace {
     /// Queues a Pub/Sub message. It is added to the [`Effects`] when the command commits, and
     /// discarded if the command is rolled back.
     pub(crate) fn publish(&mut self, message: Publication) {
-        self.changed(SUBSCRIBERS, Position(0), Change::Published(Box::new(message)));
+        self.record_change(SUBSCRIBERS, Position(0), Change::Published(Box::new(message)));
     }
 
     /// Like [`Keyspace::publish`], but the message does not count toward the undo log's memory.
     pub(crate) fn publish_event(&mut self, message: Publication) {
-        self.changed(SUBSCRIBERS, Position(0), Change::Event(Box::new(message)));
+        self.record_change(SUBSCRIBERS, Position(0), Change::Event(Box::new(message)));
     }
 
     /// Records that a keyspace event was dropped although it may have had subscribers.
-    pub(crate) fn lose_event(&mut self) {
-        self.changed(SUBSCRIBERS, Position(0), Change::LostEvent);
+    pub(crate) fn record_lost_event(&mut self) {
+        self.record_change(SUBSCRIBERS, Position(0), Change::LostEvent);
     }
 
     /// Inserts or replaces a record. `key` must be the record's key.
@@ -161,14 +161,14 @@ impl Keyspace {
             Some(old) => Change::Replaced(old),
             None => Change::Inserted(key.into()),
         };
-        self.changed(db, position, change);
+        self.record_change(db, position, change);
     }
 
     /// Removes a record. Returns false if the key has no record, not even an expired one.
     pub(crate) fn remove(&mut self, db: u8, key: &[u8]) -> bool {
         let position = self.secret.position_of_key(key);
         let Some(old) = self.database_mut(db).remove(position, key) else { return false };
-        self.changed(db, position, Change::Replaced(old));
+        self.record_change(db, position, Change::Replaced(old));
         true
     }
 
@@ -178,7 +178,7 @@ impl Keyspace {
         self.remove(db, key);
         self.move_record(from, (db, key));
         let from = Box::new(KeyName { db: from.0, key: from.1.into() });
-        self.changed(
+        self.record_change(
             db,
             self.secret.position_of_key(key),
             Change::Renamed { key: key.into(), from },
@@ -199,7 +199,7 @@ impl Keyspace {
     pub(crate) fn set_expires(&mut self, db: u8, key: &[u8], expires: ExpiresAt) -> ExpiresAt {
         let position = self.secret.position_of_key(key);
         let old = self.set_expires_at(db, position, key, expires);
-        self.changed(db, position, Change::Expires { key: key.into(), old });
+        self.record_change(db, position, Change::Expires { key: key.into(), old });
         old
     }
 
@@ -236,7 +236,7 @@ impl Keyspace {
             record.write_at(length.max(end), offset, value, Form::Raw);
             Change::Written { key: key.into(), length, offset: offset.min(length), bytes, form }
         });
-        self.changed(db, position, change);
+        self.record_change(db, position, change);
     }
 
     /// Modifies a collection's elements. Creates the key when the first element is added, and
@@ -286,7 +286,7 @@ impl Keyspace {
         });
         if !old_elements.is_empty() {
             self.change_count += old_elements.len() as u64;
-            self.changed(db, position, Change::Elements { key: key.into(), old_elements });
+            self.record_change(db, position, Change::Elements { key: key.into(), old_elements });
         }
         outcome
     }
@@ -312,12 +312,12 @@ impl Keyspace {
     /// Removes all records of a database.
     pub(crate) fn clear(&mut self, db: u8) {
         let old = std::mem::take(self.database_mut(db));
-        self.changed(db, Position(0), Change::Cleared(Box::new(old)));
+        self.record_change(db, Position(0), Change::Cleared(Box::new(old)));
     }
 
     pub(crate) fn swap(&mut self, db: u8, other: u8) {
-        self.used |= 1 << db | 1 << other;
+        self.used_databases |= 1 << db | 1 << other;
         self.databases.swap(db.into(), other.into());
-        self.changed(db, Position(0), Change::Swapped { other });
+        self.record_change(db, Position(0), Change::Swapped { other });
     }
 }

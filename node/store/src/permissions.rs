@@ -171,7 +171,7 @@ impl Permissions {
 
     /// Whether the rules allow this Redis command. A rule for a command such as `client` also
     /// matches its subcommands.
-    pub(crate) fn allow_command(
+    pub(crate) fn allows_command(
         &self,
         name: &str,
         categories: Categories,
@@ -193,7 +193,7 @@ impl Permissions {
 
     /// Whether the rules allow the `needed` access to `key`. As in Redis, a single pattern must
     /// grant all the access that the command requires.
-    pub(crate) fn allow_key(
+    pub(crate) fn allows_key(
         &self,
         key: &[u8],
         needed: KeyAccess,
@@ -209,7 +209,7 @@ impl Permissions {
         Ok(self.has_all_keys)
     }
 
-    pub(crate) fn allow_channel(&self, channel: &[u8], budget: &Budget) -> Result<bool, Limit> {
+    pub(crate) fn allows_channel(&self, channel: &[u8], budget: &Budget) -> Result<bool, Limit> {
         for pattern in &self.channels {
             if matches(pattern, channel, budget)? {
                 return Ok(true);
@@ -220,7 +220,7 @@ impl Permissions {
 
     /// Whether the rules allow subscribing to `pattern`. As in Redis, a `PSUBSCRIBE` pattern must
     /// be literally equal to a rule's pattern.
-    pub(crate) fn allow_channel_pattern(
+    pub(crate) fn allows_channel_pattern(
         &self,
         pattern: &[u8],
         budget: &Budget,

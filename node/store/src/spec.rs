@@ -245,12 +245,12 @@ impl Spec {
     pub(crate) fn variant_for(&'static self, command: Command<'_>) -> &'static Spec {
         let Some(Variant { spec, argument }) = self.variant else { return self };
         let first = self.arguments(command).next().unwrap_or_default();
-        let applies =
-            spec.accepts(command.len()) && first.eq_ignore_ascii_case(argument.as_bytes());
+        let applies = spec.accepts_argument_count(command.len())
+            && first.eq_ignore_ascii_case(argument.as_bytes());
         if applies { spec } else { self }
     }
 
-    pub fn accepts(&self, argument_count: usize) -> bool {
+    pub fn accepts_argument_count(&self, argument_count: usize) -> bool {
         let count = argument_count as i64;
         let arity = i64::from(self.arity);
         if arity >= 0 { count == arity } else { count >= -arity }

@@ -225,7 +225,7 @@ impl Store {
             expiring_hashes: database.expiring_hashes,
             mean_ttl_ms: database.deadlines.mean_ttl_ms(self.time_ms, self.behind_ms),
         };
-        self.keyspace.visible().iter().map(stats).collect()
+        self.keyspace.visible_databases().iter().map(stats).collect()
     }
 
     /// Sets what [`Store::take_changed_keys`] reports about future changes.
@@ -338,7 +338,7 @@ impl Store {
 
     /// The number of keys in all databases, including expired keys that are still in memory.
     pub fn len(&self) -> usize {
-        self.keyspace.visible().iter().map(|database| database.table.len()).sum()
+        self.keyspace.visible_databases().iter().map(|database| database.table.len()).sum()
     }
 
     pub fn is_empty(&self) -> bool {

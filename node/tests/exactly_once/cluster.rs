@@ -149,8 +149,8 @@ impl Cluster {
             starts: 0,
         };
         for index in 0..wall_skew_ms.len() {
-            let node = cluster
-                .build_node(index, RestoredState::nothing(configuration(wall_skew_ms.len())));
+            let node =
+                cluster.build_node(index, RestoredState::empty(configuration(wall_skew_ms.len())));
             cluster.nodes.push(node);
         }
         cluster.connect_all();
@@ -268,7 +268,7 @@ impl Cluster {
 
     /// Restarts a node's process on the same disk. Its client connections are closed.
     pub(crate) fn restart(&mut self, index: usize) {
-        self.restart_from(index, RestoredState::nothing(configuration(self.nodes.len())));
+        self.restart_from(index, RestoredState::empty(configuration(self.nodes.len())));
     }
 
     /// Like `restart`, for a node with a snapshot on its disk.

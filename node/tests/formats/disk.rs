@@ -104,7 +104,7 @@ fn a_journal(disk: FaultyDisk) -> FaultyDisk {
     let large = (5..10).map(|slot| (vec![large(slot)], (slot == 9).then_some(7)));
     let groups = groups.map(|records| (records, None)).chain(large);
     for (index, (records, trim_below)) in groups.enumerate() {
-        appender.take(Append {
+        appender.enqueue(Append {
             records: records.into_iter().map(JournalRecord::Log).collect(),
             checkpoint: wire::encode_records(&checkpoint(), &[PEER_DISK]),
             position: Position(index as u64 + 1),
@@ -115,7 +115,7 @@ fn a_journal(disk: FaultyDisk) -> FaultyDisk {
         assert!(appender.sync().unwrap());
         appender.settle().unwrap();
     }
-    appender.idle().unwrap();
+    appender.run_idle_work().unwrap();
     disk
 }
 
@@ -353,7 +353,7 @@ fn starts_file_keeps_its_format() {
     let mut previous = [0; PREVIOUS_COUNT];
     (previous[0], previous[1]) = (0xbeef, 0xcafe);
     let last = Process { starts: 5, nonce: 0xfeed, previous };
-    identity::count_process(directory.path(), OWNER, &last).unwrap();
+    identity::persist_start_count(directory.path(), OWNER, &last).unwrap();
     let current = golden::files([("starts", fs::read(&path).unwrap())]);
     golden::check("starts-2-owned.hex", "STARTS_VERSION in node/src/disk/identity.rs", &current);
 

@@ -80,7 +80,7 @@ fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
 
 fn decode(bytes: &[u8]) -> Result<Frame, WireError> {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
-    decoder.spare().extend_from_slice(bytes);
+    decoder.receive_buffer().extend_from_slice(bytes);
     decoder.next_frame().map(|frame| frame.expect("a complete frame"))
 }
 
@@ -125,7 +125,7 @@ fn frame_with_the_next_version_is_rejected() {
 /// with releases two steps away.
 #[test]
 fn only_consecutive_releases_agree_on_a_version() {
-    let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
+    let agree = |oldest, newest| Versions::OURS.negotiate(Versions { oldest, newest });
     let ours = WIRE_VERSION;
     assert_eq!(agree(ours, ours + 1), Some(ours), "a node that is one release ahead");
     assert_eq!(agree(WIRE_VERSION_OLDEST - 1, WIRE_VERSION_OLDEST), Some(WIRE_VERSION_OLDEST));

@@ -152,7 +152,7 @@ fn wire(bytes: &[u8]) -> bool {
         let mut decoder = FrameDecoder::new(limit);
         // A socket delivers the stream in pieces of up to 16 KiB.
         for piece in bytes.chunks(16 << 10) {
-            decoder.spare().extend_from_slice(piece);
+            decoder.receive_buffer().extend_from_slice(piece);
             while let Ok(Some(frame)) = decoder.next_frame() {
                 drop(frame);
                 good = true;
@@ -254,7 +254,7 @@ fn snapshot(bytes: &[u8]) -> bool {
 fn parts(bytes: &[u8]) -> bool {
     let mut follower = Follower::new();
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
-    decoder.spare().extend_from_slice(bytes);
+    decoder.receive_buffer().extend_from_slice(bytes);
     while let Ok(Some(wire::Frame::Snapshot(part))) = decoder.next_frame() {
         follower.receive_part(part);
         // A snapshot part can trigger a sequence of file operations. Run them all.

@@ -341,7 +341,7 @@ fn node_reports_its_durable_state_to_its_peers() {
             let (sender, wanted) = (sender.clone(), wanted.clone());
             tokio::task::spawn_local(async move {
                 let mut decoder = wire::FrameDecoder::new(wire::FRAME_BYTES_MAX);
-                while let Ok(1..) = stream.read_buf(decoder.spare()).await {
+                while let Ok(1..) = stream.read_buf(decoder.receive_buffer()).await {
                     while let Some(frame) = decoder.next_frame().expect("a frame") {
                         if frame == wanted {
                             let _ = sender.send(()).await;

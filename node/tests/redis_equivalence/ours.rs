@@ -74,7 +74,7 @@ impl Ours {
         let nothing = OnDisk::default();
         let settings =
             Settings { store_version_newest: STORE_VERSION_NEWEST, ..Settings::new(only, 1, 1) };
-        let loaded = RestoredState::nothing(configuration.clone());
+        let loaded = RestoredState::empty(configuration.clone());
         let replica = Replica::start(settings, configuration, nothing, now, &mut output);
         let behaviour = config::Behaviour::default();
         let process = ProcessId { start: 1, nonce: 1 };

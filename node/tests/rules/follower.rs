@@ -178,7 +178,7 @@ impl Follower {
         }
         if let Some(append) = Append::of(&mut effects, &self.disks) {
             self.disks.changed.clear();
-            self.appender.take(append);
+            self.appender.enqueue(append);
         }
         self.appender.append_waiting()?;
         if self.appender.needs_sync() {
@@ -187,7 +187,7 @@ impl Follower {
         if let Some(position) = self.appender.settle()?.synced {
             self.node.synced(NOW, position);
         }
-        self.appender.idle().map(|_| ())
+        self.appender.run_idle_work().map(|_| ())
     }
 
     /// Writes a snapshot of the current state. Returns the name of the file.

@@ -172,7 +172,7 @@ fn evidence_expires_only_when_a_majority_confirms_a_later_slot() {
         if confirms_later_slot {
             follower.learn(11..12);
         }
-        let state = follower.node.divergence.newest_own().unwrap();
+        let state = follower.node.divergence.newest_own_state().unwrap();
         follower.node.receive_states(NodeId(1), vec![state]);
         settle(&mut follower);
         let mut follower = follower.restart();

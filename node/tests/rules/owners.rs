@@ -101,7 +101,7 @@ pub(crate) fn no_flipped_bit_undoes_a_start() {
     let (dir, owner) =
         (&site.configs[0].data_dir, identity::load(&site.configs[0]).unwrap().owner());
     let last = identity::next_process(dir, owner).unwrap();
-    identity::count_process(dir, owner, &last).unwrap();
+    identity::persist_start_count(dir, owner, &last).unwrap();
     flip_each_bit(&dir.join("starts"), || {
         assert_eq!(identity::next_process(dir, owner).unwrap().previous[0], last.nonce);
     });

@@ -61,7 +61,7 @@ impl Follower {
     }
 
     fn mark(&mut self) {
-        self.node.want_marker();
+        self.node.request_marker();
         self.run_iteration();
     }
 

@@ -178,7 +178,7 @@ pub(crate) fn snapshots_from_a_diverged_release_are_not_loaded() {
 pub(crate) fn hashes_from_before_a_peer_restart_are_ignored() {
     let mut follower = Follower::new();
     follower.learn(1..4);
-    let right = follower.node.divergence.newest_own().unwrap();
+    let right = follower.node.divergence.newest_own_state().unwrap();
     follower.learn(4..6);
     follower.node.receive_states(PEER, vec![(Slot(5), 7)]);
     assert!(follower.node.divergence.contradicts(PEER));

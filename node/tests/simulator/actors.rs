@@ -114,7 +114,7 @@ impl Simulation {
                 survived.into_iter().for_each(|rare| self.coverage.count(rare));
             }
         }
-        if !client.actor.waits() {
+        if !client.actor.is_waiting() {
             let delay_us = client.actor.think_ms * MS;
             self.after(delay_us, Event::ActorSends { connection });
         }
@@ -241,7 +241,7 @@ impl Simulation {
     /// request could wake a blocked client and so mask a missed wake-up.
     fn read_queues(&self) -> Vec<Reply> {
         let mut replies = Vec::new();
-        for command in self.actors.record.reads() {
+        for command in self.actors.record.queue_read_commands() {
             let words = Vec::from_iter(command.iter().map(|word| &word[..]));
             replies.push(self.read_newest_store(&words));
         }

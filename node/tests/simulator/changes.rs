@@ -41,7 +41,7 @@ impl Simulation {
             // Changing one lease setting writes all lease settings into the configuration.
             known.lease_terms = Some(process.node.replica.lease_terms());
         }
-        let next = known.changed(change).ok();
+        let next = known.with_change(change).ok();
         if next.as_ref().is_some_and(|next| !self.can_spare(next, None)) {
             return;
         }

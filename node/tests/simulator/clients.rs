@@ -238,7 +238,7 @@ impl Clients {
         }
         // After a transaction that contains `SELECT`, the node stops reading the connection until
         // it has replied. The commands that follow therefore count as a new pipeline.
-        let pauses = matches!(kind, RequestKind::Varied { request, .. } if request.selects());
+        let pauses = matches!(kind, RequestKind::Varied { request, .. } if request.has_select());
         client.was_rejected &= !client.pending.is_empty() && !pauses;
     }
 

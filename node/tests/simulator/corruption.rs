@@ -217,7 +217,7 @@ impl Simulation {
         let configuration = Configuration { cluster_uuid: [9; 16], ..self.configuration.clone() };
         let below = Slot(self.checker.first_unchosen().0 + 1_000);
         let disk = FaultyDisk::new(1);
-        let mut state = RestoredState { below, ..RestoredState::nothing(configuration) };
+        let mut state = RestoredState { below, ..RestoredState::empty(configuration) };
         state.store.set_version(state.configuration.store_version);
         Files::new(Arc::new(disk.clone())).work(SnapshotTask::write(state));
         disk

@@ -26,7 +26,7 @@ impl Simulation {
             return;
         }
         process.last_write_us = time_us;
-        match process.appender.idle() {
+        match process.appender.run_idle_work() {
             Ok(_) => {
                 process.state.set_full(process.appender.is_full());
                 process.state.publish(&process.appender);
@@ -39,7 +39,7 @@ impl Simulation {
         let now = self.now(node);
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
-        process.state.begin(now.mono_us);
+        process.state.start_sync_timer(now.mono_us);
         match process.appender.append_waiting() {
             Ok(()) if process.appender.needs_sync() => {
                 let (low, high) = if self.is_recovering { (80, 200) } else { self.plan.sync_us };

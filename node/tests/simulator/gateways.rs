@@ -93,7 +93,7 @@ impl Simulation {
         {
             self.feed.note_blocked(command.as_command());
         }
-        self.at_gateway(gateway, |gateway, now_us| gateway.received(now_us, socket, bytes));
+        self.at_gateway(gateway, |gateway, now_us| gateway.on_received(now_us, socket, bytes));
     }
 
     /// Feeds input to a gateway and processes its output.
@@ -135,7 +135,7 @@ impl Simulation {
     fn gateway_writes(&mut self, gateway: usize, socket: Socket) {
         let host = &mut self.gateways.hosts[gateway];
         let (connection, bytes) = (host.connections[&socket], host.gateway.unsent(socket).to_vec());
-        host.gateway.sent(socket, bytes.len());
+        host.gateway.on_sent(socket, bytes.len());
         let wire = self.gateways.wires.get_mut(&connection).expect("an open socket has a wire");
         if wire.node.is_some() {
             wire.tap.gateway_writes(&bytes);

@@ -256,7 +256,7 @@ impl Simulation {
 /// Formats a frame as text, truncated to one line.
 pub(super) fn describe(from: NodeId, to: NodeId, frame: &Bytes) -> String {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
-    decoder.spare().extend_from_slice(frame);
+    decoder.receive_buffer().extend_from_slice(frame);
     let text = format!("{from} > {to} {:?}", decoder.next_frame());
     text.chars().take(240).collect()
 }

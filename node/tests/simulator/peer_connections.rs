@@ -51,7 +51,7 @@ impl PeerConnections {
             disks
         });
         let membership = Membership::new(own.id, known, initial);
-        let reachable = membership.reachable(known);
+        let reachable = membership.reachable_nodes(known);
         let durable = VotingState { promised: own.promised, last_slot: own.last_slot };
         let others = reachable.members.keys().copied().filter(|id| *id != own.id);
         let fence = Fence::new(others.collect(), deadline_us);
@@ -82,7 +82,7 @@ impl PeerConnections {
     }
 
     fn update(&mut self, known: &Configuration) {
-        self.reachable = self.membership.reachable(known);
+        self.reachable = self.membership.reachable_nodes(known);
         self.open.retain(|peer, _| self.reachable.contains(*peer));
     }
 

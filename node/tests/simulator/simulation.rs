@@ -285,7 +285,7 @@ pub fn run(run: Run) -> Outcome {
 pub fn missing_commands(seed: u64) -> BTreeSet<String> {
     let mut simulation = Simulation::new(Run { seed, ..Run::default() });
     simulation.simulate();
-    let mut missing = BTreeSet::from_iter(simulation.clients.variety.missing());
+    let mut missing = BTreeSet::from_iter(simulation.clients.variety.untested_commands());
     missing.extend(encodings::all().map(|encoding| encoding.suffix.to_owned()));
     for operation in &simulation.clients.history {
         if let (Some(encoding), Action::Incr | Action::Set(_), history::Outcome::Ok(_)) =

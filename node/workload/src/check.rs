@@ -74,7 +74,8 @@ pub fn linearizable(history: &History, limits: Limits) -> Verdict {
     let deadline = Instant::now() + limits.time;
     // Ignore failed operations: the server must not have executed them. If it did execute one and a
     // client read the value, the search finds no write of that value and reports a violation.
-    let done = history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
+    let not_failed =
+        history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
     let is_ok = |operation: &&Operation| matches!(operation.outcome, Outcome::Ok(_));
     let ok_count = history.operations.iter().filter(is_ok).count();
     let mut verdict = match ok_count < limits.ok_min {
@@ -84,7 +85,7 @@ pub fn linearizable(history: &History, limits: Limits) -> Verdict {
         )),
         false => Verdict::Holds,
     };
-    for (keys, operations) in objects(done.collect()) {
+    for (keys, operations) in group_by_object(not_failed.collect()) {
         let bound = Bound { configurations_max: limits.configurations_max, deadline };
         verdict = verdict.and(Search::new(keys, &operations).run(bound));
         if matches!(verdict, Verdict::Violated(_)) {
@@ -96,7 +97,7 @@ pub fn linearizable(history: &History, limits: Limits) -> Verdict {
 
 /// Groups the operations by object: a key, or several keys linked by transactions. Returns each
 /// object's keys and operations.
-fn objects(operations: Vec<&Operation>) -> Vec<(Vec<&Bytes>, Vec<&Operation>)> {
+fn group_by_object(operations: Vec<&Operation>) -> Vec<(Vec<&Bytes>, Vec<&Operation>)> {
     // A union-find structure: each key points to a smaller key of its object, or to itself.
     let mut smaller: BTreeMap<&Bytes, &Bytes> = BTreeMap::new();
     fn smallest<'a>(smaller: &BTreeMap<&'a Bytes, &'a Bytes>, mut key: &'a Bytes) -> &'a Bytes {

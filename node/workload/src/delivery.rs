@@ -120,7 +120,7 @@ struct Pop {
 }
 
 impl Pop {
-    fn taken(&self) -> Option<(Queue, Element)> {
+    fn popped_element(&self) -> Option<(Queue, Element)> {
         match self.request.outcome {
             Outcome::Done(taken) => taken,
             _ => None,
@@ -139,7 +139,7 @@ struct Round {
 impl Round {
     /// Returns the elements that clients popped from `queue`.
     fn taken_from(&self, queue: Queue) -> impl Iterator<Item = Element> {
-        let taken = self.pops.iter().filter_map(Pop::taken);
+        let taken = self.pops.iter().filter_map(Pop::popped_element);
         taken.filter(move |(from, _)| *from == queue).map(|(_, element)| element)
     }
 

@@ -105,10 +105,10 @@ impl Shared {
 
     /// Lists the encodings and [`CommandGenerator`] commands that have had no effect yet, and that
     /// the run therefore has not tested.
-    pub fn missing(&self) -> Vec<String> {
+    pub fn untested_commands(&self) -> Vec<String> {
         let encoded = self.encoded();
         let unused = encodings::all().filter(|encoding| !encoded.contains_key(encoding.suffix));
-        let mut missing = lock(&self.generator).missing();
+        let mut missing = lock(&self.generator).untested_commands();
         missing.extend(
             unused.map(|encoding| format!("a write to a key with the suffix {}", encoding.suffix)),
         );
@@ -127,13 +127,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns true if a fault can cause a valid command to be rejected with this error code.
 /// `EXECABORT` counts, because every rejected `EXEC` gets it. That hides no bugs: an invalid
 /// command in a transaction is reported with its own error first.
-fn is_caused_by_fault(word: &str) -> bool {
-    is_transient(word)
-        || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "BUSY" | "EXECABORT" | ABORTED)
+fn is_caused_by_fault(error_code: &str) -> bool {
+    is_transient(error_code)
+        || matches!(error_code, "CLOSED" | "TIMEOUT" | "BROKEN" | "BUSY" | "EXECABORT" | ABORTED)
 }
 
 /// Parses a counter's value from a command result. A missing key counts as 0.
-fn number(result: &CommandResult) -> Option<i64> {
+fn counter_value(result: &CommandResult) -> Option<i64> {
     match result {
         CommandResult::Done(Reply::Nil) => Some(0),
         CommandResult::Done(Reply::Integer(number)) => Some(*number),
@@ -264,7 +264,7 @@ impl Worker {
     async fn send_missing(&mut self) {
         let mut failures = 0;
         for _ in 0..LATE_REQUESTS_MAX {
-            if failures == LATE_FAILURES_MAX || self.shared.missing().is_empty() {
+            if failures == LATE_FAILURES_MAX || self.shared.untested_commands().is_empty() {
                 return;
             }
             self.encoded().await;
@@ -296,14 +296,17 @@ impl Worker {
             [_] => self.client.run(&request.commands).await.remove(0),
             several => transactions::run(&mut self.client, several).await,
         };
-        let is_expected = matches!(&result, CommandResult::Rejected(word) if request.expects(word));
+        let is_expected =
+            matches!(&result, CommandResult::Rejected(error_code) if request.expects(error_code));
         if !is_expected {
-            self.note(&result, invoked_ns);
+            self.tally_result(&result, invoked_ns);
         }
         let reply = match result {
             CommandResult::Done(reply) => reply,
-            CommandResult::Rejected(word) if is_expected || !is_caused_by_fault(&word) => {
-                Reply::Error(word)
+            CommandResult::Rejected(error_code)
+                if is_expected || !is_caused_by_fault(&error_code) =>
+            {
+                Reply::Error(error_code)
             }
             CommandResult::Rejected(_) | CommandResult::Unknown(_) => return false,
         };
@@ -331,12 +334,12 @@ impl Worker {
             (8..=13, Some(known)) => Action::SetIfEq(known, self.value()),
             _ => Action::Set(self.value()),
         };
-        self.one(key, action).await;
+        self.run_single(key, action).await;
     }
 
     async fn counter(&mut self, key: Bytes) {
         let action = if self.rng.random_bool(0.7) { Action::Incr } else { Action::Get };
-        self.one(key, action).await;
+        self.run_single(key, action).await;
     }
 
     /// Increments a new counter twice, each time with a long script. The client may disconnect
@@ -347,7 +350,7 @@ impl Worker {
         let result = disconnect::increment(&mut self.client, &key, &mut self.rng).await;
         let result = result.unwrap_or(CommandResult::Unknown(HUNG_UP));
         self.record(key.clone(), Action::Incr, invoked_ns, result);
-        self.one(key, Action::Incr).await;
+        self.run_single(key, Action::Incr).await;
         tokio::time::sleep(Duration::from_millis(10 * THINK_TIME_MAX_MS)).await;
     }
 
@@ -362,15 +365,17 @@ impl Worker {
         let set = |key: &Bytes| (key.clone(), Action::Set(value.clone()));
         let get = |key: &Bytes| (key.clone(), Action::Get);
         match self.rng.random_range(0..20) {
-            0..=4 => self.all(vec![set(&x), set(&y)]).await,
-            5..=6 => self.all(vec![set(&x), (n, Action::Incr), get(&y)]).await,
-            7 => self.all(vec![(x, Action::Del), (y, Action::Del)]).await,
-            8..=11 => self.all(vec![get(&x), get(&y)]).await,
-            12..=14 => self.guarded(&x, vec![set(&x), set(&y), (n, Action::Incr)]).await,
-            15 => self.one(y, Action::Set(value)).await,
-            16 => self.one(n, Action::Get).await,
-            17..=18 => self.one(y, Action::Get).await,
-            _ => self.one(x, Action::Get).await,
+            0..=4 => self.run_transaction(vec![set(&x), set(&y)]).await,
+            5..=6 => self.run_transaction(vec![set(&x), (n, Action::Incr), get(&y)]).await,
+            7 => self.run_transaction(vec![(x, Action::Del), (y, Action::Del)]).await,
+            8..=11 => self.run_transaction(vec![get(&x), get(&y)]).await,
+            12..=14 => {
+                self.run_watched_transaction(&x, vec![set(&x), set(&y), (n, Action::Incr)]).await
+            }
+            15 => self.run_single(y, Action::Set(value)).await,
+            16 => self.run_single(n, Action::Get).await,
+            17..=18 => self.run_single(y, Action::Get).await,
+            _ => self.run_single(x, Action::Get).await,
         }
     }
 
@@ -389,7 +394,8 @@ impl Worker {
         let commands = steps.each_ref().map(|(key, action)| commands::command(key, action));
         let invoked_ns = self.shared.now_ns();
         let results = self.client.run(&commands).await;
-        if let [Some(before), Some(new), Some(after)] = [0, 1, 3].map(|at| number(&results[at]))
+        if let [Some(before), Some(new), Some(after)] =
+            [0, 1, 3].map(|at| counter_value(&results[at]))
             && !(before < new && new <= after)
         {
             let description = format!("the pipeline GET, INCR, GET got {before}, {new}, {after}");
@@ -416,10 +422,10 @@ impl Worker {
             let invoked_ns = self.shared.now_ns();
             let result = match connection.call_all(&get).await {
                 Ok(mut replies) => result_of(replies.remove(0)),
-                Err(lost) => CommandResult::Unknown(lost.word()),
+                Err(lost) => CommandResult::Unknown(lost.code()),
             };
             if !matches!(result, CommandResult::Done(_)) {
-                return self.note(&result, invoked_ns);
+                return self.tally_result(&result, invoked_ns);
             }
             self.shared.follower_reads.fetch_add(1, SeqCst);
             self.record(key.clone(), Action::Get, invoked_ns, result);
@@ -428,13 +434,13 @@ impl Worker {
         }
     }
 
-    async fn one(&mut self, key: Bytes, action: Action) {
+    async fn run_single(&mut self, key: Bytes, action: Action) {
         let invoked_ns = self.shared.now_ns();
         let mut results = self.client.run(&[commands::command(&key, &action)]).await;
         self.record(key, action, invoked_ns, results.pop().expect("one command has one result"));
     }
 
-    async fn all(&mut self, actions: Vec<(Bytes, Action)>) {
+    async fn run_transaction(&mut self, actions: Vec<(Bytes, Action)>) {
         let commands: Vec<_> = actions.iter().map(|(k, a)| commands::command(k, a)).collect();
         let invoked_ns = self.shared.now_ns();
         let result = transactions::run(&mut self.client, &commands).await;
@@ -443,11 +449,11 @@ impl Worker {
 
     /// Watches and reads a key, then executes a transaction. The transaction must fail if the key
     /// has changed since the read.
-    async fn guarded(&mut self, watched: &Bytes, actions: Vec<(Bytes, Action)>) {
+    async fn run_watched_transaction(&mut self, watched: &Bytes, actions: Vec<(Bytes, Action)>) {
         let commands: Vec<_> = actions.iter().map(|(k, a)| commands::command(k, a)).collect();
         let invoked_ns = self.shared.now_ns();
         let (seen, result) =
-            transactions::guarded(&mut self.client, Some(watched), |_| commands.clone()).await;
+            transactions::run_watched(&mut self.client, Some(watched), |_| commands.clone()).await;
         let result = match result {
             CommandResult::Done(Reply::Nil) => CommandResult::Rejected(ABORTED.to_owned()),
             CommandResult::Done(Reply::Array(replies)) => {
@@ -468,26 +474,30 @@ impl Worker {
 
     /// Records a command result in the statistics for this client's route (direct or gateway), as a
     /// reply or an incident.
-    fn note(&self, result: &CommandResult, invoked_ns: u64) {
-        let (incident_kind, word) = match result {
+    fn tally_result(&self, result: &CommandResult, invoked_ns: u64) {
+        let (incident_kind, error_code) = match result {
             CommandResult::Unknown(HUNG_UP) => return,
-            CommandResult::Unknown(word) => (IncidentKind::UnknownOutcome, *word),
-            CommandResult::Rejected(word) if word != ABORTED && is_caused_by_fault(word) => {
-                (IncidentKind::Error, word.as_str())
+            CommandResult::Unknown(error_code) => (IncidentKind::UnknownOutcome, *error_code),
+            CommandResult::Rejected(error_code)
+                if error_code != ABORTED && is_caused_by_fault(error_code) =>
+            {
+                (IncidentKind::Error, error_code.as_str())
             }
             _ => return self.shared.routes.record_reply(self.route),
         };
-        self.shared.routes.record_incident(self.route, incident_kind, word, invoked_ns);
+        self.shared.routes.record_incident(self.route, incident_kind, error_code, invoked_ns);
     }
 
     fn record(&mut self, key: Bytes, action: Action, invoked_ns: u64, result: CommandResult) {
         let returned_ns = self.shared.now_ns();
-        self.note(&result, invoked_ns);
+        self.tally_result(&result, invoked_ns);
         let outcome = match result {
-            CommandResult::Rejected(word) if is_caused_by_fault(&word) => Outcome::Failed,
-            CommandResult::Rejected(word) => {
+            CommandResult::Rejected(error_code) if is_caused_by_fault(&error_code) => {
+                Outcome::Failed
+            }
+            CommandResult::Rejected(error_code) => {
                 lock(&self.shared.impossible_replies)
-                    .push(format!("{action:?} on {key:?} was rejected: {word}"));
+                    .push(format!("{action:?} on {key:?} was rejected: {error_code}"));
                 // The outcome is unknown, because a script may have written data before it failed.
                 Outcome::Unknown
             }

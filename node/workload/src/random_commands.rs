@@ -2,8 +2,8 @@
 //! `run --chaos` send them, then compare the nodes' state hashes.
 //!
 //! No model predicts the replies; see [`crate::encodings`] for commands whose results are checked.
-//! An unexpected error is still a violation, and [`CommandGenerator::missing`] lists the commands
-//! that never had an effect. The commands use few keys, so the data set stays small.
+//! An unexpected error is still a violation, and [`CommandGenerator::untested_commands`] lists the
+//! commands that never had an effect. The commands use few keys, so the data set stays small.
 
 mod table;
 
@@ -49,7 +49,7 @@ impl Sample {
     }
 
     /// Whether one of the commands is a `SELECT`.
-    pub fn selects(&self) -> bool {
+    pub fn has_select(&self) -> bool {
         self.commands.iter().any(|command| command[0] == "SELECT")
     }
 }
@@ -68,41 +68,47 @@ impl Default for CommandGenerator {
 impl CommandGenerator {
     /// Picks a random request. Prefers commands that have not had an effect yet, so that even short
     /// runs cover the whole command table.
-    pub fn draw(&self, below: RandomBelow<'_>) -> Sample {
+    pub fn draw(&self, random_below: RandomBelow<'_>) -> Sample {
         let mut rows: Vec<usize> = self.rows_without_effect().collect();
-        if rows.is_empty() || below(2) == 0 {
+        if rows.is_empty() || random_below(2) == 0 {
             rows = (0..ROWS.len()).collect();
         }
-        let row = rows[below(rows.len() as u64) as usize];
+        let row = rows[random_below(rows.len() as u64) as usize];
         let command = |text: &'static str| -> Option<Command> {
-            text.split_whitespace().map(|word| self.fill(&ROWS[row], word, below)).collect()
+            text.split_whitespace().map(|word| self.fill(&ROWS[row], word, random_below)).collect()
         };
         match ROWS[row].text.split(';').map(command).collect() {
             Some(commands) => Sample { row, commands },
-            None => self.draw(below),
+            None => self.draw(random_below),
         }
     }
 
     /// Expands a placeholder. Returns `None` if it depends on an earlier reply, such as a script's
     /// SHA-1, that has not arrived yet.
-    fn fill(&self, row: &Row, word: &'static str, below: RandomBelow<'_>) -> Option<Bytes> {
+    fn fill(&self, row: &Row, word: &'static str, random_below: RandomBelow<'_>) -> Option<Bytes> {
         let text = match word {
-            "$script" => row.script.replace("$number", &below(200).to_string()),
-            "$sha" => return self.shas.get(below(self.shas.len().max(1) as u64) as usize).cloned(),
+            "$script" => row.script.replace("$number", &random_below(200).to_string()),
+            "$sha" => {
+                return self.shas.get(random_below(self.shas.len().max(1) as u64) as usize).cloned();
+            }
             "$payload" => return self.payload.clone(),
             "$function" => return self.has_library.then(|| Bytes::from("shuffle")),
-            "$member" => format!("m{}", below(8)),
-            "$value" => "v".repeat(below(80) as usize),
-            "$small" => (1 + below(4)).to_string(),
-            "$number" => below(2_000).to_string(),
-            "$float" => format!("{}.{}", below(60), below(1_000)),
-            "$ms" => (1 + below(2_000)).to_string(),
+            "$member" => format!("m{}", random_below(8)),
+            "$value" => "v".repeat(random_below(80) as usize),
+            "$small" => (1 + random_below(4)).to_string(),
+            "$number" => random_below(2_000).to_string(),
+            "$float" => format!("{}.{}", random_below(60), random_below(1_000)),
+            "$ms" => (1 + random_below(2_000)).to_string(),
             "$any" => {
                 let types = ["hash", "list", "set", "zset", "stream", "bitmap", "hll", "geo"];
-                format!("v:{}:{}", types[below(types.len() as u64) as usize], below(2))
+                format!(
+                    "v:{}:{}",
+                    types[random_below(types.len() as u64) as usize],
+                    random_below(2)
+                )
             }
             _ => match word.strip_prefix('@') {
-                Some(family) => format!("v:{family}:{}", below(2)),
+                Some(family) => format!("v:{family}:{}", random_below(2)),
                 None => return Some(Bytes::from(word)),
             },
         };
@@ -144,7 +150,7 @@ impl CommandGenerator {
     }
 
     /// Lists the command table rows whose requests have had no effect yet.
-    pub fn missing(&self) -> Vec<String> {
+    pub fn untested_commands(&self) -> Vec<String> {
         self.rows_without_effect().map(|row| ROWS[row].name()).collect()
     }
 
@@ -197,8 +203,8 @@ mod tests {
         generator
             .record_reply(&request("XREADGROUP"), &Reply::Error("NOGROUP".to_owned()))
             .unwrap();
-        assert_eq!(generator.missing().len(), ROWS.len());
+        assert_eq!(generator.untested_commands().len(), ROWS.len());
         generator.record_reply(&request("SPOP"), &Reply::Array(vec![Reply::Integer(1)])).unwrap();
-        assert_eq!(generator.missing().len(), ROWS.len() - 1);
+        assert_eq!(generator.untested_commands().len(), ROWS.len() - 1);
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub use self::clients::{Server, Wait, exchange, succeeded};
+pub use self::clients::{Server, Wait, ensure_success, exchange};
 pub use self::requests::SCRIPTS;
 pub use self::stopwatch::Stopwatch;
 use crate::latencies::Latencies;

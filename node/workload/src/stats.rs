@@ -79,14 +79,14 @@ impl Stats {
         outcome: &Outcome,
         error: &str,
     ) {
-        let mut counts = locked(&self.clients[client]);
+        let mut counts = lock_counts(&self.clients[client]);
         match outcome {
             Outcome::Ok(_) => {
                 counts.latencies.record(latency, 1);
                 counts.writes_ok += u64::from(is_write);
                 counts.reads_ok += u64::from(!is_write);
                 if is_write {
-                    self.write_acknowledged();
+                    self.record_acknowledged_write();
                 }
                 return;
             }
@@ -98,16 +98,18 @@ impl Stats {
 
     /// Returns the counters since the start of the workload.
     pub fn total(&self) -> Counts {
-        let past = locked(&self.past);
+        let past = lock_counts(&self.past);
         let mut total = past.clone();
-        self.clients.iter().for_each(|client| total.add(&locked(client)));
+        self.clients.iter().for_each(|client| total.add(&lock_counts(client)));
         total
     }
 
     /// Returns the counters accumulated since the previous call.
     pub fn interval(&self) -> Counts {
-        let (mut past, mut interval) = (locked(&self.past), Counts::default());
-        self.clients.iter().for_each(|client| interval.add(&std::mem::take(&mut locked(client))));
+        let (mut past, mut interval) = (lock_counts(&self.past), Counts::default());
+        self.clients
+            .iter()
+            .for_each(|client| interval.add(&std::mem::take(&mut lock_counts(client))));
         past.add(&interval);
         interval
     }
@@ -124,7 +126,7 @@ impl Stats {
         Duration::from_nanos(self.longest_gap_ns.load(Ordering::SeqCst))
     }
 
-    fn write_acknowledged(&self) {
+    fn record_acknowledged_write(&self) {
         let now = self.now_ns();
         let before = self.newest_write_ns.swap(now, Ordering::SeqCst);
         if before > 0 {
@@ -133,6 +135,6 @@ impl Stats {
     }
 }
 
-fn locked(counts: &Mutex<Counts>) -> MutexGuard<'_, Counts> {
+fn lock_counts(counts: &Mutex<Counts>) -> MutexGuard<'_, Counts> {
     counts.lock().expect("no client panics while it counts")
 }

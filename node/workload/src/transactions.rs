@@ -21,22 +21,22 @@ enum Attempt {
 
 /// Executes all commands atomically. [`CommandResult::Done`] holds their replies.
 pub async fn run(client: &mut Client, commands: &[Command]) -> CommandResult {
-    guarded(client, None, |_| commands.to_vec()).await.1
+    run_watched(client, None, |_| commands.to_vec()).await.1
 }
 
 /// Executes a transaction that may depend on a key's value. Watches and reads the key `watched`,
 /// passes its value to `plan`, and executes the commands that `plan` returns. If another client
 /// changes the key before `EXEC`, no command is executed, and [`CommandResult::Done`] holds nil.
 /// Returns the value, if it was read, and the result.
-pub async fn guarded(
+pub async fn run_watched(
     client: &mut Client,
     watched: Option<&Bytes>,
     plan: impl Fn(Option<Bytes>) -> Vec<Command>,
 ) -> (Option<Bytes>, CommandResult) {
     for _ in 0..=REDIRECTS_MAX {
-        let mut connection = match client.connected().await {
+        let mut connection = match client.take_connection().await {
             Ok(connection) => connection,
-            Err(word) => return (None, CommandResult::Rejected(word)),
+            Err(error_code) => return (None, CommandResult::Rejected(error_code)),
         };
         let read = match watched {
             Some(key) => watch(&mut connection, key).await,
@@ -57,8 +57,11 @@ pub async fn guarded(
             CommandResult::Done(_) => client.put_back(connection),
             // Do not reuse this connection. It may still be watching the key, which could make the
             // next transaction fail.
-            CommandResult::Rejected(word) => {
-                if should_switch_node(word) || word == "TIMEOUT" || word == "CLOSED" {
+            CommandResult::Rejected(error_code) => {
+                if should_switch_node(error_code)
+                    || error_code == "TIMEOUT"
+                    || error_code == "CLOSED"
+                {
                     client.switch_to_next_node();
                 }
             }
@@ -74,7 +77,7 @@ async fn watch(connection: &mut Connection, key: &Bytes) -> Result<Option<Bytes>
     // The client has only sent reads so far. If the connection is lost, no write was executed, so
     // the transaction counts as rejected.
     let rejected =
-        |lost: ConnectionError| Attempt::Ended(CommandResult::Rejected(lost.word().to_owned()));
+        |error: ConnectionError| Attempt::Ended(CommandResult::Rejected(error.code().to_owned()));
     for words in [&[b"WATCH", &key[..]], &[b"GET".as_slice(), key]] {
         let reply = connection.call(words).await.map_err(rejected)?;
         if let Some(address) = reply.moved_to() {
@@ -97,7 +100,7 @@ async fn execute(connection: &mut Connection, commands: &[Command]) -> Attempt {
     all.push(vec![Bytes::from_static(b"EXEC")]);
     let replies = match connection.call_all(&all).await {
         Ok(replies) => replies,
-        Err(lost) => return Attempt::Ended(CommandResult::Unknown(lost.word())),
+        Err(error) => return Attempt::Ended(CommandResult::Unknown(error.code())),
     };
     let result = replies.last().expect("`EXEC` has a reply");
     if result.error_code().is_none() {
@@ -108,6 +111,6 @@ async fn execute(connection: &mut Connection, commands: &[Command]) -> Attempt {
     if let Some(address) = replies.iter().find_map(Reply::moved_to) {
         return Attempt::MovedTo(address.to_owned());
     }
-    let word = replies.iter().find_map(Reply::error_code).unwrap_or_default();
-    Attempt::Ended(CommandResult::Rejected(word.to_owned()))
+    let error_code = replies.iter().find_map(Reply::error_code).unwrap_or_default();
+    Attempt::Ended(CommandResult::Rejected(error_code.to_owned()))
 }

@@ -256,7 +256,8 @@ async fn a_transaction_is_atomic() {
 
     let key = Bytes::from("x");
     let (seen, result) =
-        transactions::guarded(&mut client, Some(&key), |_| vec![words(&["SET", "x", "2"])]).await;
+        transactions::run_watched(&mut client, Some(&key), |_| vec![words(&["SET", "x", "2"])])
+            .await;
     assert_eq!(seen, Some("1".into()));
     assert_eq!(result, CommandResult::Done(Reply::Array(vec![Reply::Simple("OK".into())])));
     // Another client changes the watched key between the read and `EXEC`, so this transaction must
@@ -269,7 +270,7 @@ async fn a_transaction_is_atomic() {
         vec![words(&["SET", "x", "4"])]
     };
     assert_eq!(
-        transactions::guarded(&mut client, Some(&key), tamper).await,
+        transactions::run_watched(&mut client, Some(&key), tamper).await,
         (Some("2".into()), CommandResult::Done(Reply::Nil))
     );
     assert_eq!(client.call(&[b"GET", b"x"]).await, CommandResult::Done(Reply::Bulk("3".into())));

@@ -104,7 +104,7 @@ fn metrics_keep_their_names_types_and_labels() {
 
 #[test]
 fn errors_keep_their_exit_codes_and_words() {
-    use ctl::error::{Kind, exit_code, word};
+    use ctl::error::{Kind, exit_code, kind_name};
     for (kind, code, name) in [
         (Kind::Internal, 1, "internal"),
         (Kind::Usage, 2, "usage"),
@@ -121,7 +121,7 @@ fn errors_keep_their_exit_codes_and_words() {
         (Kind::Degraded, 12, "degraded"),
         (Kind::Interrupted, 130, "interrupted"),
     ] {
-        assert_eq!((exit_code(kind), &*word(kind)), (ExitCode::from(code), name), "{ADVICE}");
+        assert_eq!((exit_code(kind), &*kind_name(kind)), (ExitCode::from(code), name), "{ADVICE}");
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::show;
 use ctl::local::metric;
-use ctl::verification::faults::{Fault, topology};
+use ctl::verification::faults::{Fault, partition_links};
 use e2e::local_cluster::{
     TIMEOUT, TestCluster, admin, counter, default_timeouts, number_from_env, start,
 };
@@ -149,7 +149,7 @@ async fn inject(
         }
         Fault::PauseLeader | Fault::PauseFollower => cluster.node(victim).pause(),
         _ => {
-            for (from, to) in topology(fault, &all) {
+            for (from, to) in partition_links(fault, &all) {
                 ignored.entry(to).or_default().push(from.to_string());
             }
         }

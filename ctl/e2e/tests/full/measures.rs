@@ -88,7 +88,7 @@ async fn large_store_handles_a_join_snapshots_and_restarts() {
     wait_for_writes(&load, 500).await;
     let before = writes_per_second(&load, observation_time()).await;
 
-    let new = cluster.prepare_another().unwrap();
+    let new = cluster.prepare_additional_node().unwrap();
     let (writes, began) = (stats.total().writes_ok, Instant::now());
     cluster.node(new.id).start().unwrap();
     change_members(&mut cluster, &member_args("add", &new)).await;

@@ -101,7 +101,7 @@ async fn unsafe_change_is_rejected_with_its_reason() {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let before = configuration(&mut cluster).await;
     let four = start_another(&mut cluster);
-    let five = cluster.prepare_another().unwrap();
+    let five = cluster.prepare_additional_node().unwrap();
 
     assert_rejected(&mut cluster, &["promote", "n4"], "n4 is not a member: add it first").await;
     assert_rejected(&mut cluster, &["promote", "n1"], "n1 is already a voter").await;
@@ -292,7 +292,7 @@ fn start_load(cluster: &TestCluster) -> Load {
 /// Creates the settings and data directory for a new node, and starts it. It is not yet a member of
 /// the cluster.
 fn start_another(cluster: &mut TestCluster) -> MemberConfig {
-    let new = cluster.prepare_another().unwrap_or_else(|error| panic!("{error}"));
+    let new = cluster.prepare_additional_node().unwrap_or_else(|error| panic!("{error}"));
     cluster.node(new.id).start().unwrap();
     new
 }
@@ -304,7 +304,7 @@ fn start_another(cluster: &mut TestCluster) -> MemberConfig {
 async fn new_member_forgets_a_key_that_was_planted_in_its_members_file() {
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
     let load = start_load(&cluster);
-    let [new, planted] = [(); 2].map(|()| cluster.prepare_another().unwrap());
+    let [new, planted] = [(); 2].map(|()| cluster.prepare_additional_node().unwrap());
     let file = cluster.node(new.id).dir.join("members.toml");
     let mut members = Members::parse(&fs::read_to_string(&file).unwrap(), "").unwrap();
     members.members.push(planted.clone());

@@ -50,7 +50,7 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
         tokio::join!(mixed.stop(), load.stop(), actors.finish(TIMEOUT));
     cluster.check_no_node_exited().unwrap();
     assert_eq!(shared.impossible_replies(), [""; 0]);
-    assert_eq!(shared.missing(), [""; 0]);
+    assert_eq!(shared.untested_commands(), [""; 0]);
     assert_eq!(delivery, Verdict::Holds);
     finished.history = history;
     assert_no_lost_writes(finished, &target).await;

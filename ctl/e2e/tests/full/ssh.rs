@@ -59,7 +59,7 @@ async fn new_key_is_accepted_only_if_it_is_recorded() {
     fs::write(&host.ssh.known_hosts, format!("@revoked * {other}")).unwrap();
     Session::connect(&host).await.unwrap();
     host.ssh.known_hosts = sshd.directory.path().join("user_key/known_hosts");
-    assert!(Session::connect(&host).await.unwrap_err().doing.contains("cannot record"));
+    assert!(Session::connect(&host).await.unwrap_err().headline.contains("cannot record"));
 }
 
 /// If `known_hosts` has any line for the host, an unknown key must be rejected. In each of these

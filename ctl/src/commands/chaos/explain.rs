@@ -1,6 +1,6 @@
 //! Explains a consistency violation to readers who do not know the Redis commands.
 
-use api::format::grouped;
+use api::format::group_digits;
 use workload::check::{self, Verdict};
 use workload::history::{Action, Operation, Outcome, Response};
 use workload::load::Finished;
@@ -10,19 +10,22 @@ use super::report::Problem;
 
 /// Describes what the final consistency check found: contradictory replies, and the first few wrong
 /// values.
-pub fn errors_in_data(verification: &Verification, finished: &Finished) -> Vec<Problem> {
+pub fn data_errors(verification: &Verification, finished: &Finished) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let contradicting = match verification.verdict {
+    let conflicting_operations = match verification.verdict {
         Verdict::Violated(_) => check::contradiction(&finished.history),
         _ => Vec::new(),
     };
-    if !contradicting.is_empty() {
-        problems.push(contradiction(&contradicting));
+    if !conflicting_operations.is_empty() {
+        problems.push(explain_contradiction(&conflicting_operations));
     }
     if !verification.audit.findings.is_empty() {
         let finding = |finding: &String| (String::new(), finding.clone());
         problems.push(Problem {
-            title: format!("Wrong final values: {}", grouped(verification.audit.findings_count)),
+            title: format!(
+                "Wrong final values: {}",
+                group_digits(verification.audit.findings_count)
+            ),
             events: verification.audit.findings.iter().take(5).map(finding).collect(),
             conclusion: "Each line shows a key, its final value, and the writes that the database \
                          had acknowledged."
@@ -34,7 +37,7 @@ pub fn errors_in_data(verification: &Verification, finished: &Finished) -> Vec<P
 
 pub fn impossible_replies(replies: &[String]) -> Option<Problem> {
     (!replies.is_empty()).then(|| Problem {
-        title: format!("Impossible replies: {}", grouped(replies.len() as u64)),
+        title: format!("Impossible replies: {}", group_digits(replies.len() as u64)),
         events: replies.iter().take(5).map(|reply| (String::new(), reply.clone())).collect(),
         conclusion: "A correct database never sends these replies. For example, NOSCRIPT means \
                      that it lost a script that it had acknowledged."
@@ -54,25 +57,25 @@ pub fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
 }
 
 /// Explains why the replies to these operations cannot all be correct. `operations` comes from
-/// [`workload::check::contradiction`].
-fn contradiction(operations: &[Operation]) -> Problem {
+/// [`workload::check::explain_contradiction`].
+fn explain_contradiction(operations: &[Operation]) -> Problem {
     let mut keys: Vec<String> =
         operations.iter().flat_map(Operation::steps).map(|(key, _)| text(key)).collect();
     keys.sort();
     keys.dedup();
     let events = operations.iter().map(|operation| {
         let at = format!("{:.3} s", operation.invoked_ns as f64 / 1e9);
-        (at, sentence(operation))
+        (at, describe_operation(operation))
     });
     Problem {
         title: format!("Contradictory replies for the key {}", keys.join(", ")),
         events: events.collect(),
-        conclusion: conclusion(operations).to_owned(),
+        conclusion: likely_cause(operations).to_owned(),
     }
 }
 
 /// Returns the likely cause of a set of contradictory replies.
-fn conclusion(operations: &[Operation]) -> &'static str {
+fn likely_cause(operations: &[Operation]) -> &'static str {
     let replies: Vec<&Outcome> = operations.iter().map(|operation| &operation.outcome).collect();
     let all_are = |action: &Action| operations.iter().all(|operation| operation.action == *action);
     match (operations, &replies[..]) {
@@ -96,7 +99,7 @@ fn conclusion(operations: &[Operation]) -> &'static str {
 }
 
 /// Describes an operation's request and reply in one sentence.
-fn sentence(operation: &Operation) -> String {
+fn describe_operation(operation: &Operation) -> String {
     let who = match operation.client {
         READER => "The final check".to_owned(),
         client => format!("Client {client}"),
@@ -109,13 +112,14 @@ fn sentence(operation: &Operation) -> String {
         reply => vec![reply],
     };
     let steps = operation.steps().into_iter().zip(replies);
-    let steps: Vec<String> = steps.map(|((key, action), reply)| step(key, action, reply)).collect();
+    let steps: Vec<String> =
+        steps.map(|((key, action), reply)| describe_step(key, action, reply)).collect();
     let together = if steps.len() > 1 { " in one transaction" } else { "" };
     format!("{who}{together} {}.", steps.join(", and "))
 }
 
 /// Describes a single-key action and its reply, as a phrase whose subject is the client.
-fn step(key: &[u8], action: &Action, reply: &Response) -> String {
+fn describe_step(key: &[u8], action: &Action, reply: &Response) -> String {
     let key = text(key);
     match (action, reply) {
         (Action::Get, Response::Value(Some(value))) => {
@@ -167,7 +171,7 @@ mod tests {
             returned_ns: 1_600_000_000,
             outcome: Outcome::Ok(Response::Number(7)),
         };
-        let problem = contradiction(&[add(3), add(4)]);
+        let problem = explain_contradiction(&[add(3), add(4)]);
         assert_eq!(problem.title, "Contradictory replies for the key c:1");
         let expected = "Client 3 added 1 to c:1 and got the new value 7.";
         assert_eq!(problem.events[0], ("1.500 s".to_owned(), expected.to_owned()));

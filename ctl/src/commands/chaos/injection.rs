@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::{fs, io};
 
-use crate::verification::faults::{FIRST_GROUP_OFFSET, Fault, topology};
+use crate::verification::faults::{FIRST_GROUP_OFFSET, Fault, partition_links};
 use api::admin::{self, Request};
 
 use super::report::FaultKind;
@@ -14,10 +14,10 @@ use crate::error::file_error;
 use crate::local::LocalCluster;
 
 /// Extra latency of each fsync on a slow disk.
-const SLOWER_MS: u64 = 700;
+const FSYNC_DELAY_MS: u64 = 700;
 /// A node heals its fault automatically after this many seconds, in case this process hangs. If
 /// this process is killed, the nodes exit with it.
-const SECONDS_MAX: u64 = 30;
+const AUTO_HEAL_SECONDS: u64 = 30;
 
 /// A fault and the nodes that it affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,19 +26,19 @@ pub struct Injection {
     /// The ids of the nodes that are reported as affected.
     pub nodes: Vec<u32>,
     /// Present-tense description, for the terminal.
-    pub doing: String,
+    pub progress_text: String,
     /// Past-tense description, for the report. The duration is appended to it.
-    pub done: String,
+    pub report_text: String,
     pub loses_quorum: bool,
     /// For each partitioned node, the peers whose messages it drops.
     blocked_senders: BTreeMap<u32, Vec<u32>>,
 }
 
 impl Injection {
-    /// Chooses the nodes that `fault` affects, and the connections to cut. `all` holds the ids of
-    /// all nodes, leader first.
-    pub fn new(fault: Fault, all: &[u32]) -> Injection {
-        let (leader, minority_size) = (all[0], (all.len() - 1) / 2);
+    /// Chooses the nodes that `fault` affects, and the connections to cut. `node_ids` holds the ids
+    /// of all nodes, leader first.
+    pub fn new(fault: Fault, node_ids: &[u32]) -> Injection {
+        let (leader, minority_size) = (node_ids[0], (node_ids.len() - 1) / 2);
         let kind = match fault {
             Fault::KillLeader | Fault::KillFollower | Fault::KillAll => FaultKind::Killed,
             Fault::PauseLeader | Fault::PauseFollower => FaultKind::Frozen,
@@ -47,27 +47,27 @@ impl Injection {
             _ => FaultKind::Partitioned,
         };
         let nodes = match fault {
-            Fault::KillAll => all.to_vec(),
+            Fault::KillAll => node_ids.to_vec(),
             Fault::KillLeader | Fault::PauseLeader | Fault::SlowLeader => vec![leader],
-            Fault::KillFollower | Fault::PauseFollower | Fault::SlowFollower => vec![all[1]],
-            Fault::DamagedDisk => all[..=minority_size].to_vec(),
-            Fault::LeaderInMinority => all[..minority_size].to_vec(),
-            Fault::LeaderInMajority => all[all.len() - minority_size..].to_vec(),
-            Fault::Bridge => all[..all.len() - 1].to_vec(),
+            Fault::KillFollower | Fault::PauseFollower | Fault::SlowFollower => vec![node_ids[1]],
+            Fault::DamagedDisk => node_ids[..=minority_size].to_vec(),
+            Fault::LeaderInMinority => node_ids[..minority_size].to_vec(),
+            Fault::LeaderInMajority => node_ids[node_ids.len() - minority_size..].to_vec(),
+            Fault::Bridge => node_ids[..node_ids.len() - 1].to_vec(),
             other => unreachable!("{other:?} is not part of the schedule"),
         };
         let mut blocked_senders: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         if kind == FaultKind::Partitioned {
-            for (from, to) in topology(fault, all) {
+            for (from, to) in partition_links(fault, node_ids) {
                 blocked_senders.entry(to).or_default().push(from);
             }
         }
-        let (doing, done) = describe(fault, kind, leader, &nodes);
+        let (progress_text, report_text) = describe(fault, kind, leader, &nodes);
         Injection {
             kind,
             nodes,
-            doing,
-            done,
+            progress_text,
+            report_text,
             loses_quorum: fault == Fault::KillAll,
             blocked_senders,
         }
@@ -81,7 +81,10 @@ impl Injection {
                 FaultKind::Frozen => cluster.node(*id).pause(),
                 FaultKind::Partitioned => {}
                 FaultKind::SlowDisk => {
-                    let disk = admin::Fault::Disk { slower_ms: SLOWER_MS, seconds: SECONDS_MAX };
+                    let disk = admin::Fault::Disk {
+                        slower_ms: FSYNC_DELAY_MS,
+                        seconds: AUTO_HEAL_SECONDS,
+                    };
                     cluster.node(*id).admin(&Request::Chaos(disk))?;
                 }
                 FaultKind::CorruptDisk => {
@@ -93,7 +96,7 @@ impl Injection {
         }
         for (to, from) in &self.blocked_senders {
             let from = from.to_vec();
-            let partition = admin::Fault::Partition { from, seconds: SECONDS_MAX };
+            let partition = admin::Fault::Partition { from, seconds: AUTO_HEAL_SECONDS };
             cluster.node(*to).admin(&Request::Chaos(partition))?;
         }
         Ok(())
@@ -181,14 +184,14 @@ mod tests {
     #[test]
     fn faults_describe_their_nodes_and_leave_a_majority() {
         let injection = Injection::new(Fault::LeaderInMinority, &[2, 3, 1]);
-        assert_eq!(injection.doing, "partitioning n2, the leader, from the other nodes");
-        assert_eq!(injection.done, "n2, the leader, was partitioned from the other nodes");
+        assert_eq!(injection.progress_text, "partitioning n2, the leader, from the other nodes");
+        assert_eq!(injection.report_text, "n2, the leader, was partitioned from the other nodes");
         assert_eq!(
             injection.blocked_senders,
             BTreeMap::from([(1, vec![2]), (2, vec![1, 3]), (3, vec![2])])
         );
         let injection = Injection::new(Fault::Bridge, &[2, 3, 1]);
-        assert_eq!(injection.done, "n2, the leader, and n3 could not reach each other");
+        assert_eq!(injection.report_text, "n2, the leader, and n3 could not reach each other");
         assert_eq!(injection.blocked_senders, BTreeMap::from([(2, vec![3]), (3, vec![2])]));
         assert_eq!(Injection::new(Fault::LeaderInMajority, &[1, 2, 3, 4, 5]).nodes, [4, 5]);
         assert!(Injection::new(Fault::KillAll, &[1, 2, 3]).loses_quorum);

@@ -3,7 +3,7 @@
 
 mod chart;
 
-use api::format::grouped;
+use api::format::group_digits;
 use maud::{Markup, html};
 
 /// The kind of fault that was injected.
@@ -141,7 +141,7 @@ impl Report {
             Outcome::Undecided => "undecided",
         };
         let content = html! {
-            (self.head(outcome_word))
+            (self.header_section(outcome_word))
             (self.problems_section())
             (self.comparison_section())
             h2 { "What happened" }
@@ -154,7 +154,7 @@ impl Report {
     }
 
     /// Returns the top of the page: the verdict, a summary of the run, and the main numbers.
-    fn head(&self, outcome_word: &str) -> Markup {
+    fn header_section(&self, outcome_word: &str) -> Markup {
         let (nodes, clients, faults) = (self.nodes.len(), self.clients, self.faults.len());
         html! {
             header {
@@ -166,11 +166,11 @@ impl Report {
                     (faults) " faults were injected. At the end, the data was read back and \
                     compared with the replies that the clients had received. The clients also sent \
                     "
-                    (grouped(self.random_commands)) " random commands and scripts covering all data types, \
+                    (group_digits(self.random_commands)) " random commands and scripts covering all data types, \
                     which were verified by comparing the data across nodes. Blocked clients \
                     received "
-                    (grouped(self.elements)) " queue elements, and subscribers received "
-                    (grouped(self.messages)) " messages. Both were verified as well."
+                    (group_digits(self.elements)) " queue elements, and subscribers received "
+                    (group_digits(self.messages)) " messages. Both were verified as well."
                 }
                 dl {
                     @for (value, name, is_good) in &self.numbers {
@@ -213,8 +213,8 @@ impl Report {
                 @for ComparisonRow { title, counts, is_bad } in &self.comparison {
                     tr {
                         th { (title) }
-                        td { (grouped(counts[0] as u64)) }
-                        td.bad[*is_bad] { (grouped(counts[1] as u64)) }
+                        td { (group_digits(counts[0] as u64)) }
+                        td.bad[*is_bad] { (group_digits(counts[1] as u64)) }
                     }
                 }
             }

@@ -28,14 +28,14 @@ struct NodeKey {
 
 /// Shows the host keys, and records the new ones if the user confirms them. `replace` also accepts
 /// keys that have changed. `parallel` is the maximum number of concurrent logins.
-pub async fn hosts(
+pub async fn trust_hosts(
     hosts: Vec<Destination>,
     parallel: usize,
     replace: bool,
     context: &Context,
 ) -> Result<()> {
     let (mut keys, mut failures, host_count) = (Vec::new(), Vec::new(), hosts.len());
-    for outcome in in_parallel(hosts, parallel, keys_of).await {
+    for outcome in in_parallel(hosts, parallel, scan_keys).await {
         match outcome {
             Ok(found) => keys.extend(found),
             Err(error) => failures.push(error),
@@ -108,7 +108,7 @@ fn host_with_conflicting_keys(keys: &[NodeKey]) -> Option<&str> {
     keys.iter().filter(|it| !it.found.is_trusted()).find(has_conflicting_scan).map(NodeKey::host)
 }
 
-async fn keys_of(host: Destination) -> Result<Vec<NodeKey>> {
+async fn scan_keys(host: Destination) -> Result<Vec<NodeKey>> {
     let of_node = |found| NodeKey {
         node: host.name.clone(),
         known_hosts: host.ssh.known_hosts.clone(),
@@ -123,7 +123,7 @@ impl NodeKey {
         address(&self.found.line)
     }
 
-    fn shown_state(&self) -> (&'static str, Style) {
+    fn state_label(&self) -> (&'static str, Style) {
         match self.found.state {
             State::Trusted => ("trusted", Style::Good),
             State::TrustedLocally => ("trusted on this machine", Style::Good),
@@ -136,7 +136,7 @@ impl NodeKey {
     /// Returns the known_hosts lines that the new key replaces. A line that lacks this host's port
     /// is not replaced, because it may belong to another sshd at the same address. ssh ignores such
     /// a line once another line specifies the port.
-    fn replaced(&self) -> impl Iterator<Item = &KnownHostsLine> {
+    fn replaced_lines(&self) -> impl Iterator<Item = &KnownHostsLine> {
         self.found.previous.iter().filter(|old| old.host == self.host())
     }
 
@@ -148,7 +148,7 @@ impl NodeKey {
         // hosts.
         let is_previous = |line: &str| {
             marker(line).is_empty()
-                && self.replaced().any(|old| old.file == file && old.line == line)
+                && self.replaced_lines().any(|old| old.file == file && old.line == line)
         };
         let lines = old.split_inclusive(|byte| *byte == b'\n');
         let kept = lines.filter(|line| !String::from_utf8_lossy(line).lines().all(is_previous));
@@ -172,7 +172,7 @@ fn show(context: &Context, keys: &[NodeKey]) {
         // Show a previous key before the new one, so that the user can compare the fingerprints.
         let previous =
             key.found.previous.iter().map(|old| (&old.line, ("recorded before", Style::Plain)));
-        for (line, (state, style)) in previous.chain([(&key.found.line, key.shown_state())]) {
+        for (line, (state, style)) in previous.chain([(&key.found.line, key.state_label())]) {
             let (node, host, kind) = (&key.node, key.host(), self::key(line).0);
             let print = fingerprint(line).unwrap_or_else(|| "unreadable".to_owned());
             let json = json!({
@@ -182,7 +182,7 @@ fn show(context: &Context, keys: &[NodeKey]) {
             items.push((json, vec![node.into(), host.into(), kind.into(), print.into(), state]));
         }
     }
-    if context.json() || !items.is_empty() {
+    if context.is_json() || !items.is_empty() {
         context.print_list("keys", &["NODE", "HOST", "TYPE", "FINGERPRINT", "STATE"], items);
     }
 }
@@ -200,7 +200,8 @@ fn save(key: &NodeKey) -> Result<()> {
     // Never remove a line that covers several hosts. The other hosts would lose their recorded key,
     // so a changed key on one of them would look like the key of a new host.
     let is_shared = |line| marker(line).is_empty() && address(line).contains([',', '*', '?']);
-    if let Some(KnownHostsLine { file, line, .. }) = key.replaced().find(|old| is_shared(&old.line))
+    if let Some(KnownHostsLine { file, line, .. }) =
+        key.replaced_lines().find(|old| is_shared(&old.line))
     {
         let (file, hosts) = (file.display(), address(line));
         return Err(Error::usage(format!("one line in {file} covers several hosts: {hosts}"))
@@ -208,7 +209,7 @@ fn save(key: &NodeKey) -> Result<()> {
     }
     let directory = key.known_hosts.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(directory).map_err(file_error("create the directory", directory))?;
-    let files = key.replaced().map(|old| &old.file).chain([&key.known_hosts]);
+    let files = key.replaced_lines().map(|old| &old.file).chain([&key.known_hosts]);
     for path in files.collect::<BTreeSet<_>>() {
         // Treat only a missing file as empty. If an existing file cannot be read, replacing it
         // would remove the keys of all other hosts.

@@ -32,7 +32,7 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
     let hosts = cluster::select(context, &inventory)?;
-    let stamp = backup_file::stamp();
+    let stamp = backup_file::timestamp();
     let directory = format!("{}-debug-{stamp}", inventory.cluster.name);
     let path = file.unwrap_or_else(|| PathBuf::from(format!("{directory}.tar")));
     let fleet = cluster::connect_selected(context, &inventory).await?;

@@ -1,7 +1,7 @@
 use clap::Subcommand;
 use deploy::remote::audit;
 use deploy::remote::fleet::Member;
-use deploy::remote::lock::{self, Held};
+use deploy::remote::lock::{self, LockStatus};
 use monitoring::date::rfc3339;
 use serde_json::json;
 
@@ -39,7 +39,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     }
     Error::merge(errors)?;
     let found = found.into_iter().find_map(|(_, found)| found);
-    let Some(Held { holder, .. }) = found else {
+    let Some(LockStatus { holder, .. }) = found else {
         context.ui.say("no operator holds the lock, so there is nothing to release");
         return Ok(());
     };
@@ -50,7 +50,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let release = |member: Member| async move { lock::force_release(&member).await };
     fleet.all(|_| true, release).await?;
     let entry = audit::Entry {
-        id: cluster::random(6)?,
+        id: cluster::random_hex(6)?,
         time: rfc3339(std::time::SystemTime::now()),
         who: audit::operator(),
         cluster: inventory.cluster.name.clone(),
@@ -63,7 +63,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn show(locks: &[(Member, Option<Held>)], context: &Context) {
+fn show(locks: &[(Member, Option<LockStatus>)], context: &Context) {
     let items = locks.iter().map(|(member, held)| {
         let (name, live) = (&member.host.name, held.as_ref().is_some_and(|held| !held.is_ending));
         (json!({ "node": name, "lock": held, "live": live }), row(name, held.as_ref()))
@@ -72,8 +72,10 @@ fn show(locks: &[(Member, Option<Held>)], context: &Context) {
 }
 
 /// Returns the table row for the operator lock on the host `name`.
-fn row(name: &str, held: Option<&Held>) -> Vec<Cell> {
-    let Some(Held { holder, is_ending }) = held else { return vec![name.into(), "free".into()] };
+fn row(name: &str, held: Option<&LockStatus>) -> Vec<Cell> {
+    let Some(LockStatus { holder, is_ending }) = held else {
+        return vec![name.into(), "free".into()];
+    };
     vec![
         name.into(),
         if *is_ending { "ending".into() } else { Cell::new("held", Style::Warn) },

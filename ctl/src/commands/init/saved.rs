@@ -15,7 +15,7 @@ use deploy::remote::ssh::{Destination, Privileges, Session, Ssh};
 use hosts::SshAddress;
 use toml::{Table, Value};
 
-use crate::cluster::ssh_address;
+use crate::cluster::parse_ssh_address;
 use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
@@ -24,13 +24,14 @@ use crate::job::Context;
 const PRESET: &str = "preset.toml";
 const FILE_BYTES_MAX: usize = 64 << 10;
 
-/// The inventory and settings file saved on one host, after [`clean`] has sanitized them.
+/// The inventory and settings file saved on one host, after [`sanitize_inventory`] has sanitized
+/// them.
 #[derive(Debug, PartialEq)]
-struct Saved {
+struct SavedInventory {
     inventory: Table,
     /// The node settings file, if the inventory refers to one.
     preset: Option<String>,
-    /// The names of the settings that [`clean`] removed.
+    /// The names of the settings that [`sanitize_inventory`] removed.
     omitted: Vec<String>,
 }
 
@@ -44,7 +45,7 @@ pub(super) async fn print(
     let identity_file =
         identity_file.map(|file| std::path::absolute(file).map_err(file_error("find", file)));
     let identity_file = identity_file.transpose()?;
-    let hosts = locations.iter().map(|location| destination(location, identity_file.clone()));
+    let hosts = locations.iter().map(|location| parse_destination(location, identity_file.clone()));
     let hosts = hosts.collect::<Result<Vec<_>>>()?;
     let saved = fetch(&hosts[0]).await?;
     for (host, location) in hosts.iter().zip(locations).skip(1) {
@@ -58,7 +59,7 @@ pub(super) async fn print(
                 .hint("try other hosts, or fetch each copy separately and compare the files"));
         }
     }
-    let Saved { mut inventory, preset, omitted } = saved;
+    let SavedInventory { mut inventory, preset, omitted } = saved;
     add_logins(&mut inventory, &hosts);
     if let Some(preset) = preset {
         if !fs::read_to_string(PRESET).is_ok_and(|present| present == preset) {
@@ -66,7 +67,7 @@ pub(super) async fn print(
             let written = created.and_then(|mut file| file.write_all(preset.as_bytes()));
             written.map_err(file_error("create", Path::new(PRESET)))?;
         }
-        if let Some(cluster) = table(&mut inventory, "cluster") {
+        if let Some(cluster) = get_or_create_table(&mut inventory, "cluster") {
             cluster.insert("config".into(), PRESET.into());
         }
         context.ui.say(format!("wrote {PRESET}: keep it in the same directory as the inventory"));
@@ -88,13 +89,14 @@ pub(super) async fn print(
     Ok(())
 }
 
-/// Adds the ssh options from the command line to the inventory. Hosts that are not in `named` (the
-/// command line's hosts) get the first named host's options.
-fn add_logins(inventory: &mut Table, named: &[Destination]) {
+/// Adds the ssh options from the command line to the inventory. Hosts that are not in `named_hosts`
+/// (the command line's hosts) get the first named host's options.
+fn add_logins(inventory: &mut Table, named_hosts: &[Destination]) {
     for host in tables_with_ssh(inventory).filter(|table| table.contains_key("address")) {
         let address = host.get("address").and_then(Value::as_str);
-        let typed = named.iter().find(|it| Some(&*it.address) == address).unwrap_or(&named[0]);
-        host.insert("ssh".into(), Value::Table(ssh_table(&typed.ssh)));
+        let login_source =
+            named_hosts.iter().find(|it| Some(&*it.address) == address).unwrap_or(&named_hosts[0]);
+        host.insert("ssh".into(), Value::Table(ssh_table(&login_source.ssh)));
     }
 }
 
@@ -125,10 +127,10 @@ fn tables_with_ssh(inventory: &mut Table) -> impl Iterator<Item = &mut Table> {
 }
 
 /// Parses a `location` of the form `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
-fn destination(location: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
+fn parse_destination(location: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
     let (login, directory) =
         location.find('/').map_or((location, "/opt/paxos"), |at| location.split_at(at));
-    let SshAddress { user, address, port } = ssh_address(login)?;
+    let SshAddress { user, address, port } = parse_ssh_address(login)?;
     // There is no inventory with a known_hosts file yet, so only ssh's default known_hosts files
     // apply.
     let ssh = Ssh::new("/dev/null".into());
@@ -150,7 +152,7 @@ fn destination(location: &str, identity_file: Option<PathBuf>) -> Result<Destina
 
 /// Fetches a host's saved inventory and settings file, and strips the settings that a host must not
 /// control.
-async fn fetch(host: &Destination) -> Result<Saved> {
+async fn fetch(host: &Destination) -> Result<SavedInventory> {
     let session = Session::connect(host).await.map_err(|error| match error.login {
         Some(LoginFailure::UnknownKey) => error.hint(
             "log in to this host once with `ssh`, and compare the fingerprint that it shows with \
@@ -158,21 +160,21 @@ async fn fetch(host: &Destination) -> Result<Saved> {
         ),
         _ => error,
     })?;
-    let doing = "read the inventory that `up` saved on the host";
-    let inventory = session.call(doing, ReadFile(TextFile::Inventory)).await?;
-    let preset = session.call(doing, ReadFile(TextFile::Preset)).await?;
+    let action = "read the inventory that `up` saved on the host";
+    let inventory = session.call(action, ReadFile(TextFile::Inventory)).await?;
+    let preset = session.call(action, ReadFile(TextFile::Preset)).await?;
     let cleaned = match inventory {
-        Some(text) => clean(&text, preset.as_deref()),
+        Some(text) => sanitize_inventory(&text, preset.as_deref()),
         None => Err(format!("there is no file {}/inventory.toml", host.deploy_dir.display())),
     };
     cleaned.map_err(|cause| {
         let cause = sanitize_text(&cause);
-        Error::new(Kind::Remote, format!("cannot {doing}")).on(&*host.name).because(cause)
+        Error::new(Kind::Remote, format!("cannot {action}")).on(&*host.name).because(cause)
     })
 }
 
 /// Removes comments and any settings that affect this machine, and validates the rest.
-fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
+fn sanitize_inventory(inventory: &str, preset: Option<&str>) -> Result<SavedInventory, String> {
     if inventory.len().max(preset.map_or(0, str::len)) > FILE_BYTES_MAX {
         return Err(format!("the host sent a file of more than {FILE_BYTES_MAX} bytes"));
     }
@@ -200,7 +202,8 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     omitted.extend(inventory.remove("backup").map(|_| "backup".to_owned()));
     omitted.sort();
     omitted.dedup();
-    let cluster = table(&mut inventory, "cluster").ok_or("[cluster] is not a table")?;
+    let cluster =
+        get_or_create_table(&mut inventory, "cluster").ok_or("[cluster] is not a table")?;
     let preset = match cluster.get("config").and_then(Value::as_str).is_some_and(config::is_path) {
         false => None,
         true => {
@@ -215,11 +218,11 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     let json = serde_json::to_string(&inventory).map_err(|error| error.to_string())?;
     hosts::parse(&json, "inventory.toml", Path::new("/"))
         .map_err(|problems| problems.to_string())?;
-    Ok(Saved { inventory, preset, omitted })
+    Ok(SavedInventory { inventory, preset, omitted })
 }
 
 /// Returns the table `name` in `parent`, and creates it if it is missing.
-fn table<'a>(parent: &'a mut Table, name: &str) -> Option<&'a mut Table> {
+fn get_or_create_table<'a>(parent: &'a mut Table, name: &str) -> Option<&'a mut Table> {
     parent.entry(name).or_insert_with(|| Table::new().into()).as_table_mut()
 }
 
@@ -246,7 +249,8 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
         let error = |count: usize| {
             let host = |id| format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"a\"\n");
             let hosts: String = (1..=count).map(host).collect();
-            clean(&format!("schema = 1\ncluster.name = \"demo\"\n{hosts}"), None).unwrap_err()
+            sanitize_inventory(&format!("schema = 1\ncluster.name = \"demo\"\n{hosts}"), None)
+                .unwrap_err()
         };
         assert!(error(40).len() < 100_000);
         assert!(error(400).contains("at most 100 hosts"));
@@ -259,10 +263,10 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
             (["ann@other:2222", "bob@other2"], ("ann", Some(2222))),
             (["ann@other:2222", "bob@10.0.0.11"], ("bob", None)),
         ] {
-            let mut inventory = clean(HOSTILE, Some("")).unwrap().inventory;
+            let mut inventory = sanitize_inventory(HOSTILE, Some("")).unwrap().inventory;
             add_logins(
                 &mut inventory,
-                &locations.map(|location| destination(location, None).unwrap()),
+                &locations.map(|location| parse_destination(location, None).unwrap()),
             );
             let inventory = hosts::parse(&inventory.to_string(), "mine.toml", Path::new("/"));
             let Ssh { user, port, .. } = inventory.unwrap().hosts[0].ssh.clone();
@@ -274,7 +278,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
     fn saved_copy_cannot_control_local_settings() {
         let json = serde_json::to_string(&HOSTILE.parse::<Table>().unwrap()).unwrap();
         for text in [HOSTILE, &json] {
-            let saved = clean(text, Some("# evil\nhold_ms = 7")).unwrap();
+            let saved = sanitize_inventory(text, Some("# evil\nhold_ms = 7")).unwrap();
             let names = [
                 "alerts",
                 "backup",
@@ -296,8 +300,10 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
             assert_eq!(inventory.local_files().collect::<Vec<_>>(), [&own.known_hosts]);
             assert_eq!(inventory.hosts[0].ssh, own);
         }
-        assert!(clean(HOSTILE, None).unwrap_err().contains("settings file is missing"));
+        assert!(
+            sanitize_inventory(HOSTILE, None).unwrap_err().contains("settings file is missing")
+        );
         let unknown = format!("{HOSTILE}[other]\nkey = 1");
-        assert!(clean(&unknown, Some("hold_ms = 7")).unwrap_err().contains("other"));
+        assert!(sanitize_inventory(&unknown, Some("hold_ms = 7")).unwrap_err().contains("other"));
     }
 }

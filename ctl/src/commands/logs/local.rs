@@ -29,7 +29,7 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
     };
     let mut logs = nodes.into_iter().map(open).collect::<Result<Vec<NodeLog>>>()?;
     let grep = args.grep.as_deref().unwrap_or_default();
-    let mut selection = Selection { count: args.lines(), grep, since: args.since };
+    let mut selection = Selection { count: args.line_limit(), grep, since: args.since };
     loop {
         let (mut lines, mut warnings) = (Vec::new(), Vec::new());
         for NodeLog { node, tail, time } in &mut logs {
@@ -39,7 +39,7 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
             if raw_lines.len() > selection.count {
                 raw_lines.pop_front();
                 if args.since.is_some() {
-                    warnings.push(args.warning(&node.name, LogGap::OverLimit));
+                    warnings.push(args.gap_warning(&node.name, LogGap::OverLimit));
                 }
             }
             lines.extend(raw_lines.iter().map(|text| line_with_time(&node.name, text, time)));

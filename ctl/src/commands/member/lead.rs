@@ -26,14 +26,14 @@ pub struct Args {
 
 /// Transfers leadership under the operator lock, unless the requested node is already the leader.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let doing = "transfer leadership";
+    let action = "transfer leadership";
     let inventory = cluster::load_inventory_quietly(context)?;
     let fleet = cluster::connect_all(context, &inventory).await;
     let (facts, _) = deploy::discovery::facts::survey(&fleet).await;
     context.ui.warn_all(deploy::plan::warnings(&inventory, &facts));
     let cluster = cluster_state::read(&fleet).await;
     let Some((_, leader_status)) = cluster.leader() else {
-        return Err(cluster.no_leader(doing));
+        return Err(cluster.no_leader(action));
     };
     let configuration = &leader_status.configuration;
     let from = configuration.name_of(leader_status.id);
@@ -45,7 +45,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Ok(());
     }
     if to.is_none() && configuration.voters().count() < 2 {
-        return Err(Error::new(Kind::Guard, format!("cannot {doing}"))
+        return Err(Error::new(Kind::Guard, format!("cannot {action}"))
             .on(from)
             .because("there is only one voter, so no other node can become the leader")
             .hint("`paxosctl member add NODE` adds a voter"));
@@ -63,7 +63,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let progress = job::progress(context);
     let transfer = async |fleet: &Fleet| transfer_leadership(fleet, to, None).await;
     let (audit_id, transfer) =
-        args.lock.hold(context, &inventory, &fleet, &command, &progress, transfer).await?;
+        args.lock.run_with_lock(context, &inventory, &fleet, &command, &progress, transfer).await?;
     report(context, &transfer, Some(&audit_id));
     Ok(())
 }
@@ -94,7 +94,7 @@ fn voter_id(name: &str, inventory: &Inventory, status: &NodeStatus) -> Result<u3
 /// Prints the result. `audit_id` is `None` if the node was already the leader.
 fn report(context: &Context, transfer: &Transfer, audit_id: Option<&str>) {
     let Transfer { from, to, took_ms } = transfer;
-    if audit_id.is_some() && !context.json() {
+    if audit_id.is_some() && !context.is_json() {
         let took = took_ms.map_or_else(String::new, |ms| format!(" within {ms} ms"));
         context.ui.data(format!("{from} transferred leadership to {to}{took}"));
     }

@@ -28,11 +28,13 @@ pub(super) async fn with_new_id(
     mut inventory: Inventory,
     name: &str,
 ) -> Result<(Inventory, Option<Edit>)> {
-    let (found, unasked) = facts::survey(&cluster::connect_all(context, &inventory).await).await;
+    let (host_facts, host_errors) =
+        facts::survey(&cluster::connect_all(context, &inventory).await).await;
     let desired =
         DesiredState { inventory: &inventory, releases: &BTreeMap::new(), fresh_uuid: "" };
-    let id = member::id_for_rebuild(&desired, &found, name)
-        .map_err(|error| cluster_state::explain(error, &facts::by_node(&found), &unasked))?;
+    let id = member::id_for_rebuild(&desired, &host_facts, name).map_err(|error| {
+        cluster_state::explain(error, &facts::by_node(&host_facts), &host_errors)
+    })?;
     let Some(host) = inventory.hosts.iter_mut().find(|host| host.name == name && host.id != id)
     else {
         return Ok((inventory, None));
@@ -57,9 +59,9 @@ impl Edit {
         let has_expected_text = hosts::load(path)
             .is_ok_and(|file| file.text == *previous_text || file.text == run.inventory.text);
         if !has_expected_text {
-            let doing = format!("{} was modified while this command was running", path.display());
+            let summary = format!("{} was modified while this command was running", path.display());
             return Err(
-                Error::new(Kind::Guard, doing).hint("nothing was done; run the command again")
+                Error::new(Kind::Guard, summary).hint("nothing was done; run the command again")
             );
         }
         files::write_atomically(path, &run.inventory.text)?;

@@ -1,7 +1,7 @@
 //! Error messages and hints for each way in which a migration can fail.
 
 use crate::migration::{Error as Failure, Plan, Side};
-use api::format::{counted, sanitize_text};
+use api::format::{pluralize, sanitize_text};
 use deploy::artifacts::certificates::HandshakeFailure;
 use redis_client::ConnectionError;
 
@@ -19,11 +19,11 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
     let name_of = |side| if side == Side::Source { source } else { target };
     let uses_tls = plan.source.tls.is_some() || plan.target.tls.is_some();
     match failure {
-        Failure::Lost(side, lost) => lost_connection(name_of(side), side == cluster, &lost),
-        Failure::HandshakeFailed(side, lost) if side == cluster => lost_connection(name_of(side), true, &lost),
-        Failure::HandshakeFailed(side, lost) => {
+        Failure::Lost(side, connection_error) => lost_connection(name_of(side), side == cluster, &connection_error),
+        Failure::HandshakeFailed(side, connection_error) if side == cluster => lost_connection(name_of(side), true, &connection_error),
+        Failure::HandshakeFailed(side, connection_error) => {
             Error::new(Kind::Remote, format!("cannot connect to {}", name_of(side)))
-                .because(auth::explain(&lost))
+                .because(auth::explain(&connection_error))
                 .hint(if uses_tls { CLIENT_HINT } else { "if the server requires TLS, use `rediss://`" })
         }
         Failure::ErrorReply(side, reply) => rejection(name_of(side), side == cluster, &reply),
@@ -37,7 +37,7 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
                  Otherwise, stop your applications first and omit --follow",
             ),
         Failure::TargetHasKeys(count) => {
-            Error::new(Kind::Guard, format!("{target} already has {}", counted(count, "key"))).hint(
+            Error::new(Kind::Guard, format!("{target} already has {}", pluralize(count, "key"))).hint(
                 "nothing was changed. `--replace` replaces the keys with the same name, and `--delete` also \
                  deletes the others",
             )
@@ -75,15 +75,15 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
 }
 
 /// Describes a failed or lost connection to `name`, which is the cluster or the Redis server.
-fn lost_connection(name: &str, is_cluster: bool, lost: &ConnectionError) -> Error {
-    let doing = match lost {
+fn lost_connection(name: &str, is_cluster: bool, connection_error: &ConnectionError) -> Error {
+    let summary = match connection_error {
         ConnectionError::Connect { .. } | ConnectionError::Handshake(_) => {
             format!("cannot connect to {name}")
         }
         _ => format!("lost the connection to {name}"),
     };
-    let error = Error::new(Kind::Remote, doing).because(auth::explain(lost));
-    match lost {
+    let error = Error::new(Kind::Remote, summary).because(auth::explain(connection_error));
+    match connection_error {
         _ if is_cluster => Error { kind: Kind::Unavailable, ..error }.hint(STATUS_HINT),
         ConnectionError::Handshake(cause) => error.hint(match HandshakeFailure::of(cause) {
             HandshakeFailure::Issuer => {

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use crate::migration::{Event, Operator};
-use api::format::{counted, sanitize_text, sanitize_word};
+use api::format::{pluralize, sanitize_text, sanitize_word};
 
 use crate::error::Error;
 use crate::job::Context;
@@ -60,7 +60,7 @@ impl<'a> Terminal<'a> {
     }
 
     /// Adds hints to `error` that explain what state the source and target were left in.
-    pub(super) fn with_state(&self, mut error: Error) -> Error {
+    pub(super) fn add_state_hints(&self, mut error: Error) -> Error {
         if self.has_written.get() {
             error = error.and_hint(
                 "the source still has all data, but the copy is incomplete. To resume, run the \
@@ -94,10 +94,10 @@ impl Operator for Terminal<'_> {
     fn notify(&self, event: Event<'_>) {
         let ui = &self.context.ui;
         match event {
-            Event::Progress { doing, done, total } => {
+            Event::Progress { phase, done, total } => {
                 self.has_written.set(!self.context.global.dry_run);
-                ui.bar(self.verb, doing, done as u64, total as u64, Unit::Keys);
-                let text = format!("{doing}: {done} of {}", counted(total, "key"));
+                ui.bar(self.verb, phase, done as u64, total as u64, Unit::Keys);
+                let text = format!("{phase}: {done} of {}", pluralize(total, "key"));
                 if done == 0 {
                     self.log(&text);
                 } else {
@@ -107,7 +107,7 @@ impl Operator for Terminal<'_> {
             Event::Following { changed_keys, expected_pause } => {
                 let text = format!(
                     "following: {}, {}",
-                    counted(changed_keys, "changed key"),
+                    pluralize(changed_keys, "changed key"),
                     describe_pause(expected_pause)
                 );
                 ui.tick(self.verb, &text);
@@ -158,7 +158,7 @@ impl Operator for Terminal<'_> {
         deleted: usize,
         libraries: &[String],
     ) -> bool {
-        let (replaced, mut deleted) = (counted(replaced, "key"), counted(deleted, "key"));
+        let (replaced, mut deleted) = (pluralize(replaced, "key"), pluralize(deleted, "key"));
         if !libraries.is_empty() {
             deleted +=
                 &format!(" and these function libraries: {}", sanitize_text(&libraries.join(", ")));

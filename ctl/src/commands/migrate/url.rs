@@ -42,7 +42,7 @@ pub(super) struct TlsOptions {
     insecure: bool,
 }
 
-pub(super) fn password() -> Option<Vec<u8>> {
+pub(super) fn password_from_env() -> Option<Vec<u8>> {
     let value = ["REDISCLI_AUTH", "VALKEYCLI_AUTH"].into_iter().find_map(std::env::var_os);
     value.map(OsStringExt::into_vec)
 }
@@ -109,7 +109,7 @@ impl Url {
                 format!("{address}:6379")
             },
             uses_tls,
-            user: (!userinfo.is_empty()).then(|| decode(userinfo)).transpose()?,
+            user: (!userinfo.is_empty()).then(|| percent_decode(userinfo)).transpose()?,
             database,
         })
     }
@@ -142,14 +142,18 @@ impl Url {
             address,
             tls: if uses_tls { Some(tls_settings.client_config()?) } else { None },
             tls_name: options.sni.clone(),
-            auth_args: user.map(String::into_bytes).into_iter().chain(password()).collect(),
+            auth_args: user
+                .map(String::into_bytes)
+                .into_iter()
+                .chain(password_from_env())
+                .collect(),
             database,
         })
     }
 }
 
 /// Percent-decodes the user name in a URL, for example `%40` to `@`.
-fn decode(text: &str) -> std::result::Result<String, String> {
+fn percent_decode(text: &str) -> std::result::Result<String, String> {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {

@@ -25,7 +25,7 @@ impl Owner<'_> {
     /// Returns whether the directory has a target list for this cluster. A match on either the uuid
     /// or an address is enough, because a `restore` changes the uuid, and moving the cluster
     /// changes the addresses.
-    pub(super) fn has_list_in(&self, directory: &Path) -> bool {
+    pub(super) fn has_target_list_in(&self, directory: &Path) -> bool {
         #[derive(Deserialize)]
         struct Group {
             targets: Vec<String>,
@@ -48,7 +48,7 @@ impl Owner<'_> {
     /// Returns an error if the directory has the target list of another cluster with the same name.
     pub(super) fn reject_foreign_list(&self, directory: &Path) -> Result<()> {
         let list = directory.join(self.list_path());
-        if !list.exists() || self.has_list_in(directory) {
+        if !list.exists() || self.has_target_list_in(directory) {
             return Ok(());
         }
         Err(Error::new(Kind::Guard, format!("cannot use the directory {}", directory.display()))
@@ -85,7 +85,7 @@ mod tests {
         let (directory, first) = (tempfile::tempdir().unwrap(), owner(Some("aa"), "a:1"));
         let files = [monitor::targets_file("demo", &first.hosts), first.uuid_file().unwrap()];
         monitor::write(directory.path(), &files).unwrap();
-        let owns = |uuid, address| owner(uuid, address).has_list_in(directory.path());
+        let owns = |uuid, address| owner(uuid, address).has_target_list_in(directory.path());
         assert!(owns(Some("bb"), "a:1") && owns(None, "a:1") && owns(Some("aa"), "b:1"));
         assert!(owns(None, "a.public:1") && !owns(None, "a:2"));
         assert!(!owns(Some("bb"), "b:1") && !owns(None, "b:1"));

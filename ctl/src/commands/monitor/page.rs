@@ -33,10 +33,10 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
     let routes = Routes::find(inventory, Port::Http).await;
     let probe = async |host: &Host| {
         let address = routes.to(host);
-        (access(&address).await, format!("http://{address}/"))
+        (probe_access(&address).await, format!("http://{address}/"))
     };
-    let tried = in_parallel(hosts.to_vec(), hosts.len(), probe).await;
-    let best = tried.iter().zip(hosts).min_by_key(|((access, _), _)| access);
+    let probes = in_parallel(hosts.to_vec(), hosts.len(), probe).await;
+    let best = probes.iter().zip(hosts).min_by_key(|((access, _), _)| access);
     let Some(((access, page), host)) = best else { return };
     if *access == Access::Allowed {
         return context.ui.say(format!("status page: {page}"));
@@ -60,10 +60,10 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
 
 /// Forwards a local port to one of the services on the monitor until Ctrl-C.
 pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str) -> Result<()> {
-    let doing = format!("cannot open {service}");
+    let summary = format!("cannot open {service}");
     let Some((host, monitor)) = inventory.monitor_host().and_then(|it| Some((it, it.monitor()?)))
     else {
-        return Err(Error::usage(doing)
+        return Err(Error::usage(summary)
             .because("the inventory has no [monitoring.host]")
             .hint("`paxosctl monitor up` runs Prometheus and Grafana on this machine"));
     };
@@ -71,7 +71,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str)
         report::read_through_ssh(&report::connect(inventory, host).await?.members[0]).await?;
     if !matches!(report, Report::Running(status) if status.components.iter().any(|it| it == service))
     {
-        let error = Error::new(Kind::Remote, doing)
+        let error = Error::new(Kind::Remote, summary)
             .on(&*host.name)
             .because("it is not running on this host");
         return Err(error.hint("`paxosctl status` shows the reason"));
@@ -91,7 +91,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str)
 
 /// Probes a node's status endpoint. The body of a 403 response starts with this machine's IP
 /// address.
-async fn access(address: &str) -> Access {
+async fn probe_access(address: &str) -> Access {
     match http::get(address, "/status", RESPONSE_TIMEOUT).await {
         Ok(response) if response.code == 403 => {
             let first_word = response.text.split(' ').next().unwrap_or_default();

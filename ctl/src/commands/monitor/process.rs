@@ -14,12 +14,12 @@ use tokio::process::{Child, Command};
 use crate::local::markers;
 
 #[derive(Debug)]
-pub(super) struct Detached {
+pub(super) struct DetachedProcess {
     pid: Pid,
-    mark: PathBuf,
+    marker: PathBuf,
 }
 
-impl Detached {
+impl DetachedProcess {
     /// Returns the monitoring directories that have a running process called `name`.
     pub(super) fn directories(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
         markers::directories(&marker_name(name), name).into_iter()
@@ -27,10 +27,10 @@ impl Detached {
 
     /// Returns the process `name` if it is running for `dir`. A running process holds a lock on its
     /// marker file, which contains its pid.
-    pub(super) fn find(dir: &Path, name: &str) -> Option<Detached> {
-        let mark = dir.join(marker_name(name));
-        let pid = io::read_to_string(markers::open_held(&mark)?).ok()?;
-        Some(Detached { pid: Pid::from_raw(pid.parse().ok()?)?, mark })
+    pub(super) fn find(dir: &Path, name: &str) -> Option<DetachedProcess> {
+        let marker = dir.join(marker_name(name));
+        let pid = io::read_to_string(markers::open_if_locked(&marker)?).ok()?;
+        Some(DetachedProcess { pid: Pid::from_raw(pid.parse().ok()?)?, marker })
     }
 
     /// Starts the process in its own process group, so that Ctrl-C does not kill it.
@@ -38,14 +38,14 @@ impl Detached {
         // Delete the old log instead of truncating it, because it may belong to another account.
         let _ = std::fs::remove_file(log_file(dir, name));
         let output = File::create(log_file(dir, name))?;
-        let mut mark = markers::hold(&dir.join(marker_name(name)))?;
+        let mut marker = markers::create_locked(&dir.join(marker_name(name)))?;
         let child = command
-            .stdin(mark.try_clone()?)
+            .stdin(marker.try_clone()?)
             .stdout(output.try_clone()?)
             .stderr(output)
             .process_group(0)
             .spawn()?;
-        write!(mark, "{}", child.id().expect("the child has not been reaped yet"))?;
+        write!(marker, "{}", child.id().expect("the child has not been reaped yet"))?;
         Ok(child)
     }
 
@@ -54,13 +54,13 @@ impl Detached {
     }
 
     /// Stops the process with SIGTERM. Returns false if it was still running after the timeout
-    /// `within` and had to be killed.
-    pub(super) async fn stop(self, within: Duration) -> io::Result<bool> {
+    /// `timeout` and had to be killed.
+    pub(super) async fn stop(self, timeout: Duration) -> io::Result<bool> {
         match kill_process(self.pid, Signal::TERM) {
             Ok(()) | Err(Errno::SRCH) => {}
             Err(error) => return Err(error.into()),
         }
-        let poll = Poll::within(within, Duration::from_millis(50));
+        let poll = Poll::within(timeout, Duration::from_millis(50));
         while self.is_running() && poll.next_try().await {}
         let has_ended = !self.is_running();
         if !has_ended {
@@ -70,7 +70,7 @@ impl Detached {
     }
 
     fn is_running(&self) -> bool {
-        markers::open_held(&self.mark).is_some()
+        markers::open_if_locked(&self.marker).is_some()
     }
 }
 
@@ -89,17 +89,17 @@ mod tests {
     #[tokio::test]
     async fn process_is_found_and_stopped_through_its_marker_file() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(Detached::find(dir.path(), "watcher").is_none());
+        assert!(DetachedProcess::find(dir.path(), "watcher").is_none());
         let mut command = Command::new("sleep");
         command.arg("600");
-        let mut child = Detached::start(dir.path(), "watcher", command).unwrap();
-        let found = Detached::find(dir.path(), "watcher").unwrap();
-        assert!(Detached::find(dir.path(), "other").is_none());
+        let mut child = DetachedProcess::start(dir.path(), "watcher", command).unwrap();
+        let found = DetachedProcess::find(dir.path(), "watcher").unwrap();
+        assert!(DetachedProcess::find(dir.path(), "other").is_none());
         assert!(found.stop(Duration::from_secs(10)).await.unwrap());
         assert!(
             child.wait().await.unwrap().code().is_none(),
             "the process must be terminated by a signal"
         );
-        assert!(Detached::find(dir.path(), "watcher").is_none());
+        assert!(DetachedProcess::find(dir.path(), "watcher").is_none());
     }
 }

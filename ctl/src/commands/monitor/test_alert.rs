@@ -20,7 +20,7 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
             .hint("add this table and [monitoring.alerts], and run `paxosctl up`"));
     };
     let name = &host.name;
-    let monitor_error = |doing: &str| Error::new(Kind::Remote, doing).on(&**name);
+    let monitor_error = |summary: &str| Error::new(Kind::Remote, summary).on(&**name);
     let fleet = report::connect(&inventory, host).await?;
     let member = &fleet.members[0];
     let facts = facts::read(member).await?;

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use api::format::{grouped, millis};
+use api::format::{group_digits, millis};
 use api::status::{self, NodeStatus, Role};
 use config::Listen;
 use deploy::remote::ssh::quote;
@@ -38,7 +38,7 @@ pub(super) struct ClusterInfo {
     has_redis_cli: bool,
     /// The last component of `dir`, used in the tip on how to kill a node. `None` if that tip
     /// should not be shown.
-    dir_to_kill: Option<String>,
+    kill_tip_dir: Option<String>,
 }
 
 impl ClusterInfo {
@@ -56,7 +56,7 @@ impl ClusterInfo {
             nodes: nodes.collect(),
             dir: dir.display().to_string(),
             has_redis_cli,
-            dir_to_kill: directory.map(|name| name.display().to_string()),
+            kill_tip_dir: directory.map(|name| name.display().to_string()),
         }
     }
 
@@ -79,8 +79,8 @@ impl ClusterInfo {
         format!("`{example}`, `{paxosctl} status`, `{paxosctl} logs`")
     }
 
-    fn how_to_kill(&self, name: &str) -> Option<String> {
-        let directory = self.dir_to_kill.as_ref()?;
+    fn kill_tip(&self, name: &str) -> Option<String> {
+        let directory = self.kill_tip_dir.as_ref()?;
         Some(format!(
             "try killing a node (clients see only a pause): \
              `pkill -9 -f /{directory}/{name}/node.toml`"
@@ -102,7 +102,7 @@ impl ClusterInfo {
             format!("data and logs: {}", self.dir),
             format!("in another terminal: {}", self.commands()),
         ];
-        lines.extend(self.how_to_kill("n1"));
+        lines.extend(self.kill_tip("n1"));
         lines
     }
 
@@ -111,9 +111,9 @@ impl ClusterInfo {
         let mut view = View::default();
         view.empty_line();
         view.text("", Cell::new(self.headline(), Style::Bold));
-        view.facts(reading.consensus());
+        view.facts(reading.consensus_summary());
         if reading.stats.clients() > 0 {
-            view.facts(reading.clients());
+            view.facts(reading.client_summary());
         }
         view.empty_line();
         let nodes = self.nodes.iter().zip(reading.statuses);
@@ -129,7 +129,7 @@ impl ClusterInfo {
         view.tip("in another terminal: ", self.commands());
         // Suggest killing the leader only if a majority of the nodes would remain.
         if statuses().count() > self.nodes.len() / 2 + 1
-            && let Some(tip) = leader.and_then(|leader| self.how_to_kill(&leader.name))
+            && let Some(tip) = leader.and_then(|leader| self.kill_tip(&leader.name))
         {
             view.tip("", tip);
         }
@@ -153,8 +153,8 @@ fn row(name: &str, listen: &Listen, status: Option<&NodeStatus>, reading: &Readi
     if let Some(status) = status {
         let numbers = [
             status.ballot.to_string(),
-            grouped(status.chosen_slot),
-            grouped(status.applied_slot),
+            group_digits(status.chosen_slot),
+            group_digits(status.applied_slot),
             reading.lag(status).to_string(),
             status.sync_p99_us.map_or("-".to_owned(), millis),
         ];
@@ -175,23 +175,23 @@ pub(super) struct Reading<'a> {
 
 impl Reading<'_> {
     /// Returns three strings: the elapsed time, the leader, and the highest chosen slot.
-    pub(super) fn consensus(&self) -> [String; 3] {
+    pub(super) fn consensus_summary(&self) -> [String; 3] {
         let leader = match status::leader(self.statuses.iter().flatten()) {
             Some(status) => format!("leader {} ballot {}", status.name, status.ballot),
             None => "no leader".to_owned(),
         };
         let seconds = self.stats.elapsed().as_secs();
-        [format!("{seconds}s"), leader, format!("chosen {}", grouped(self.chosen_slot()))]
+        [format!("{seconds}s"), leader, format!("chosen {}", group_digits(self.chosen_slot()))]
     }
 
     /// Describes the test clients: their recent throughput and latency, and their failures since
     /// the start.
-    pub(super) fn clients(&self) -> [String; 5] {
+    pub(super) fn client_summary(&self) -> [String; 5] {
         let counts = self.stats.total();
         let p99_ms = self.recent.latencies.percentile(99.0).as_secs_f64() * 1e3;
         [
-            format!("{} writes/s", grouped(self.per_second(self.recent.writes_ok) as u64)),
-            format!("{} reads/s", grouped(self.per_second(self.recent.reads_ok) as u64)),
+            format!("{} writes/s", group_digits(self.per_second(self.recent.writes_ok) as u64)),
+            format!("{} reads/s", group_digits(self.per_second(self.recent.reads_ok) as u64)),
             format!("p99 {p99_ms:.2} ms"),
             format!("outcome unknown {}", counts.unknown),
             format!("rejected {}", counts.failed),
@@ -208,8 +208,8 @@ impl Reading<'_> {
 
     /// Returns the node's lag: the number of log slots between its applied slot and the highest
     /// chosen slot on any node.
-    pub(super) fn lag(&self, of: &NodeStatus) -> u64 {
-        self.chosen_slot().saturating_sub(of.applied_slot)
+    pub(super) fn lag(&self, node: &NodeStatus) -> u64 {
+        self.chosen_slot().saturating_sub(node.applied_slot)
     }
 }
 

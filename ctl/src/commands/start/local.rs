@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) async fn run(
     cluster: &RunCluster,
     selected: &[&Host],
-    within: Duration,
+    timeout: Duration,
     context: &Context,
 ) -> Result<()> {
     cluster.check_running()?;
@@ -36,7 +36,7 @@ pub(super) async fn run(
         for path in down.iter().map(LocalNode::start_request_path) {
             File::create(&path).map_err(file_error("write", &path))?;
         }
-        let outcome = wait_until_started(&down, within, context).await;
+        let outcome = wait_until_started(&down, timeout, context).await;
         // Remove the request files here, because `run --chaos` restarts its nodes automatically and
         // never removes them.
         for node in &down {
@@ -55,13 +55,14 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Waits until all `nodes` respond. The timeout `within` is measured from the start of the command.
+/// Waits until all `nodes` respond. The timeout `timeout` is measured from the start of the
+/// command.
 async fn wait_until_started(
     nodes: &[LocalNode],
-    within: Duration,
+    timeout: Duration,
     context: &Context,
 ) -> Result<()> {
-    let poll = Poll::within(within.saturating_sub(context.started_at.elapsed()), POLL_INTERVAL);
+    let poll = Poll::within(timeout.saturating_sub(context.started_at.elapsed()), POLL_INTERVAL);
     for node in nodes {
         while node.status().await.is_none() {
             if context.interrupt.is_requested() {
@@ -69,8 +70,8 @@ async fn wait_until_started(
             }
             if !poll.next_try().await {
                 let name = &node.name;
-                let doing = format!("the node did not start within {within:?}");
-                let error = Error::new(Kind::Remote, doing).on(&**name);
+                let summary = format!("the node did not start within {timeout:?}");
+                let error = Error::new(Kind::Remote, summary).on(&**name);
                 return Err(error.hint(message!(Verb::Logs.on(name), " shows why")));
             }
         }

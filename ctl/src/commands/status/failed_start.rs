@@ -40,7 +40,7 @@ impl<'a> FailedStart<'a> {
 
     /// Returns true if this start failure explains the host's directory problems, so that they need
     /// no separate hints.
-    pub(super) fn explains_directories(&self) -> bool {
+    pub(super) fn explains_directory_problems(&self) -> bool {
         !self.is_reported
     }
 

@@ -1,7 +1,7 @@
 //! The table of members in `paxosctl status -o wide`. It compares the members in the replicated log
 //! with the inventory.
 
-use api::format::counted;
+use api::format::pluralize;
 use api::messages::Message;
 use api::status::{self, Configuration, Member, MemberRole};
 use deploy::plan::cluster_settings::ClusterSettings;
@@ -42,7 +42,7 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     });
     let (number, voters) = (live.number, live.voters().count());
     let (quorum_size, voters, settings) =
-        (voters / 2 + 1, counted(voters, "voter"), settings(live));
+        (voters / 2 + 1, pluralize(voters, "voter"), describe_settings(live));
     let mut view = View::default();
     view.facts([
         format!("configuration {number}"),
@@ -63,7 +63,7 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     }
 }
 
-fn settings(live: &Configuration) -> String {
+fn describe_settings(live: &Configuration) -> String {
     let &Configuration { lease_ms, drift_percent, store_version, .. } = live;
     let leases = match lease_ms {
         Some(_) => ClusterSettings { lease_ms, drift_percent }.to_string(),

@@ -1,6 +1,6 @@
 //! The details and hints that `paxosctl status` shows for a running monitor.
 
-use api::format::{counted, sanitize_word, summarize_names};
+use api::format::{pluralize, sanitize_word, summarize_names};
 use api::messages::{Message, Verb, message};
 use api::service::Status;
 
@@ -11,9 +11,9 @@ fn list(names: &[String]) -> String {
 }
 
 /// Returns the parts of the monitor's status line: its targets, its services, and where alerts go.
-pub(super) fn facts(status: &Status) -> Vec<Cell> {
-    let targets = counted(status.target_count, "target");
-    let mut facts = vec![match status.down_target_count {
+pub(super) fn status_cells(status: &Status) -> Vec<Cell> {
+    let targets = pluralize(status.target_count, "target");
+    let mut cells = vec![match status.down_target_count {
         0 => format!("scrapes all {targets}").into(),
         count => {
             let names = summarize_names(&status.down_targets, count);
@@ -24,14 +24,14 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
         [("runs", &status.components), ("is missing", &status.missing_components)]
     {
         if !services.is_empty() {
-            facts.push(format!("{verb} {}", list(services)).into());
+            cells.push(format!("{verb} {}", list(services)).into());
         }
     }
     if status.dashboard_problem.is_some() {
-        facts.push(Cell::new("dashboards failed", Style::Warn));
+        cells.push(Cell::new("dashboards failed", Style::Warn));
     }
-    let Some(alerts) = &status.alerts else { return facts };
-    facts.push(if !alerts.failing.is_empty() {
+    let Some(alerts) = &status.alerts else { return cells };
+    cells.push(if !alerts.failing.is_empty() {
         Cell::new(format!("alerts do not reach {}", list(&alerts.failing)), Style::Bad)
     } else if alerts.receivers.is_empty() {
         Cell::new("no alert receivers", Style::Warn)
@@ -39,12 +39,12 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
         format!("alerts go to {}", list(&alerts.receivers)).into()
     });
     if alerts.failed_count > 0 {
-        facts.push(format!("failed deliveries: {}", alerts.failed_count).into());
+        cells.push(format!("failed deliveries: {}", alerts.failed_count).into());
     }
     if alerts.heartbeat_problem.is_some() {
-        facts.push(Cell::new("no heartbeat", Style::Bad));
+        cells.push(Cell::new("no heartbeat", Style::Bad));
     }
-    facts
+    cells
 }
 
 /// Returns a hint for each problem that the monitor `name` reports. Strings from its host are

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::format::{counted, sanitize_word};
+use api::format::{pluralize, sanitize_word};
 use api::messages::{Message, Verb, message};
 use api::service::{SiblingState, Status};
 use deploy::remote::fleet::in_parallel;
@@ -23,9 +23,9 @@ const COLUMNS: [&str; 5] = ["GATEWAY", "STATE", "RELEASE", "CLIENTS", "NODE"];
 const ROWS_MAX: usize = 8;
 
 #[derive(Default)]
-pub(super) struct Services(Vec<Reading>);
+pub(super) struct Services(Vec<ServiceReading>);
 
-struct Reading {
+struct ServiceReading {
     host: Host,
     report: Result<Report, Failure>,
     /// True if the read timed out.
@@ -57,7 +57,7 @@ impl Services {
             let report = report.unwrap_or_else(|_| {
                 Err(Failure::NoResponse("timed out waiting for a response".to_owned()))
             });
-            let mut reading = Reading { host: host.clone(), report, timed_out, node: None };
+            let mut reading = ServiceReading { host: host.clone(), report, timed_out, node: None };
             let address = reading.status().and_then(|status| status.nodes.first());
             reading.node = address.map(|address| node_name(inventory, address));
             reading
@@ -71,13 +71,14 @@ impl Services {
         let gateways = Vec::from_iter(self.0.iter().filter(|it| it.host.monitor().is_none()));
         let broken_count = gateways.iter().filter(|it| it.report.is_ok() && !it.is_ready()).count();
         if broken_count > 0 {
-            let all = counted(gateways.len(), "gateway");
+            let all = pluralize(gateways.len(), "gateway");
             return Some(format!("{broken_count} of {all} cannot serve clients"));
         }
         // A powered-off gateway machine runs no applications, so it affects no clients. But if all
         // of them appear to be off, that is unlikely to be intentional.
-        let is_off =
-            |it: &&Reading| it.timed_out || matches!(it.report, Err(Failure::Unreachable(_)));
+        let is_off = |it: &&ServiceReading| {
+            it.timed_out || matches!(it.report, Err(Failure::Unreachable(_)))
+        };
         if gateways.len() > 1 && gateways.iter().all(is_off) {
             return Some("no gateway is responding".to_owned());
         }
@@ -106,7 +107,7 @@ impl Services {
     /// monitor.
     pub(super) fn json(&self, cluster: &ClusterStatus) -> Value {
         let mut json = json!(cluster);
-        let of_host = |it: &Reading| {
+        let of_host = |it: &ServiceReading| {
             json!({
                 "name": it.host.name,
                 "kind": it.host.role(),
@@ -126,7 +127,7 @@ impl Services {
         let (gateways, monitors): (Vec<_>, Vec<_>) =
             self.0.iter().partition(|it| it.host.monitor().is_none());
         let has_row_for_each = is_wide || gateways.len() <= ROWS_MAX;
-        let mut groups: BTreeMap<_, Vec<&Reading>> = BTreeMap::new();
+        let mut groups: BTreeMap<_, Vec<&ServiceReading>> = BTreeMap::new();
         for (index, gateway) in gateways.into_iter().enumerate() {
             let release = gateway.status().map(|status| &status.release);
             // Gateways with equal keys share a row. Including the index makes each key unique.
@@ -140,7 +141,7 @@ impl Services {
             view.table(&COLUMNS, &["RELEASE"], groups.values().flat_map(|group| rows(group)));
         }
         for monitor in monitors {
-            view.facts(monitor.facts());
+            view.facts(monitor.status_cells());
         }
     }
 }
@@ -152,7 +153,7 @@ fn node_name(inventory: &Inventory, address: &str) -> String {
 
 /// Returns the table rows for a group of gateways: one main row, then one row for each state and
 /// release of their sibling processes, such as old processes that are draining.
-fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
+fn rows(group: &[&ServiceReading]) -> Vec<Vec<Cell>> {
     let mut client_counts = BTreeMap::<(&str, &str), usize>::new();
     for process in group.iter().filter_map(|it| it.status()).flat_map(|status| &status.siblings) {
         let state = match process.state {
@@ -176,10 +177,10 @@ fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
 }
 
 /// Builds one table row for gateways that are in the same state, showing their total client count.
-fn row(group: &[&Reading]) -> Vec<Cell> {
+fn row(group: &[&ServiceReading]) -> Vec<Cell> {
     let first = group[0];
     let name =
-        if group.len() == 1 { first.host.name.clone() } else { counted(group.len(), "gateway") };
+        if group.len() == 1 { first.host.name.clone() } else { pluralize(group.len(), "gateway") };
     let mut cells = vec![name.into(), Cell::new(first.state(), first.style())];
     if let Some(status) = first.status() {
         let counts = group.iter().filter_map(|it| it.status()).map(|it| it.client_count);
@@ -190,7 +191,7 @@ fn row(group: &[&Reading]) -> Vec<Cell> {
     cells
 }
 
-impl Reading {
+impl ServiceReading {
     fn status(&self) -> Option<&Status> {
         match &self.report {
             Ok(Report::Running(status)) => Some(status),
@@ -219,11 +220,11 @@ impl Reading {
     }
 
     /// Returns the parts of a monitor's status line.
-    fn facts(&self) -> Vec<Cell> {
-        let mut facts =
+    fn status_cells(&self) -> Vec<Cell> {
+        let mut cells =
             vec![Cell::new(format!("{}: {}", self.host.name, self.state()), self.style())];
-        facts.extend(self.status().into_iter().flat_map(monitor::facts));
-        facts
+        cells.extend(self.status().into_iter().flat_map(monitor::status_cells));
+        cells
     }
 
     /// Returns hints for this gateway or monitor. `members` is the inventory without the nodes that

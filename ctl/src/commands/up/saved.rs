@@ -14,7 +14,7 @@ use crate::files;
 /// The parts of a saved plan that `up` reads. `pins` holds digests of the plan's inputs: the
 /// inventory, the binaries and the hosts. If any of them has changed, `up` rejects the plan.
 #[derive(Debug, Deserialize)]
-pub struct Saved {
+pub struct SavedPlan {
     pub cluster_uuid: String,
     pub pins: BTreeMap<String, String>,
 }
@@ -23,15 +23,15 @@ pub fn write(plan: &Plan, path: &Path) -> Result<()> {
     let saved = json!({
         "schema_version": 1,
         "cluster_uuid": plan.cluster_uuid,
-        "pins": plan.pins,
+        "pins": plan.input_digests,
         "lines": plan.lines(),
     });
     files::write_atomically(path, format!("{saved:#}\n"))
 }
 
-pub fn read(path: &Path) -> Result<Saved> {
-    let doing = "read the saved plan";
-    let text = std::fs::read_to_string(path).map_err(file_error(doing, path))?;
-    let saved = serde_json::from_str(&text).map_err(file_error(doing, path));
+pub fn read(path: &Path) -> Result<SavedPlan> {
+    let action = "read the saved plan";
+    let text = std::fs::read_to_string(path).map_err(file_error(action, path))?;
+    let saved = serde_json::from_str(&text).map_err(file_error(action, path));
     saved.map_err(|error| error.hint("`paxosctl up --dry-run --out FILE` saves a plan"))
 }

@@ -32,7 +32,7 @@ pub fn render(dir: &Path, base_port: u16) -> Result<String> {
     let template = template
         .replace("# IDENTITY_FILE", "identity_file = \"/MACHINE/user_key\"")
         .replace("/MACHINE", &dir.to_string_lossy())
-        .replace("\"ACCOUNT\"", &format!("{:?}", sshd::account()?));
+        .replace("\"ACCOUNT\"", &format!("{:?}", sshd::current_account()?));
     let (mut text, mut prefix) = (String::new(), "");
     for line in template.lines() {
         if line == "[monitoring.host]" {
@@ -64,19 +64,19 @@ pub fn parse(text: &str) -> Result<Inventory> {
 pub fn taken_ports(inventory: &Inventory) -> Vec<String> {
     let mut all = Vec::from_iter(inventory.all_hosts().flat_map(Host::ports).map(|(_, port)| port));
     all.extend(inventory.hosts[0].ssh.port);
-    taken(all)
+    describe_taken_ports(all)
 }
 
 /// Returns the first base port above the default whose whole range is free.
 pub fn free_base_port() -> Option<u16> {
     let mut bases =
         (DEFAULT_BASE_PORT..*BASE_PORTS.end() as u16).step_by(PORT_COUNT.into()).skip(1);
-    bases.find(|base| taken(*base..base + PORT_COUNT).is_empty())
+    bases.find(|base| describe_taken_ports(*base..base + PORT_COUNT).is_empty())
 }
 
-fn taken(ports: impl IntoIterator<Item = u16>) -> Vec<String> {
+fn describe_taken_ports(ports: impl IntoIterator<Item = u16>) -> Vec<String> {
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    ports::taken(&Vec::from_iter(ports.into_iter().map(address)))
+    ports::describe_conflicts(&Vec::from_iter(ports.into_iter().map(address)))
 }
 
 #[cfg(test)]

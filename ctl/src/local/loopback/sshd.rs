@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use procfs::process::Process;
 use rustix::process::{Signal, geteuid};
 
-use super::{output, processes};
+use super::{processes, run_for_stdout};
 use crate::cli::DEFAULT_INVENTORY;
 use crate::error::{Error, Result, file_error};
 use crate::files::write_atomically;
@@ -45,7 +45,7 @@ pub async fn create_keys(dir: &Path) -> Result<()> {
     for key in [dir.join("host_key"), dir.join("user_key")] {
         if !key.exists() {
             stop(dir).await?;
-            output(
+            run_for_stdout(
                 Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key),
             )?;
         }
@@ -55,7 +55,7 @@ pub async fn create_keys(dir: &Path) -> Result<()> {
 }
 
 fn public_key(private_key: &Path) -> Result<String> {
-    output(Command::new("ssh-keygen").args(["-y", "-f"]).arg(private_key))
+    run_for_stdout(Command::new("ssh-keygen").args(["-y", "-f"]).arg(private_key))
 }
 
 /// Starts the sshd with the keys in `dir`, unless it is already running on `port`. Returns true if
@@ -63,7 +63,7 @@ fn public_key(private_key: &Path) -> Result<String> {
 pub async fn start(dir: &Path, port: u16) -> Result<bool> {
     let host_key = public_key(&dir.join("host_key"))?;
     write_atomically(&dir.join("known_hosts"), format!("[127.0.0.1]:{port} {host_key}\n"))?;
-    let config = config(dir, port, &account()?);
+    let config = render_config(dir, port, &current_account()?);
     let [config_file, pid_file, log_file] =
         ["sshd_config", "sshd.pid", "sshd.log"].map(|name| dir.join(name));
     // sshd writes its pid file once it is listening.
@@ -98,7 +98,7 @@ pub async fn start(dir: &Path, port: u16) -> Result<bool> {
         .hint(format!("if its port is in use, change `port` in {DEFAULT_INVENTORY}")))
 }
 
-fn config(dir: &Path, port: u16, account: &str) -> String {
+fn render_config(dir: &Path, port: u16, account: &str) -> String {
     // Enable PAM if the account's password is locked, because sshd without PAM rejects such an
     // account. Only root can read `/etc/shadow` to check this.
     let shadow = fs::read_to_string("/etc/shadow").unwrap_or_default();
@@ -123,6 +123,6 @@ SetEnv PATH={HOST_PATH}
 }
 
 /// Returns the name of the current account.
-pub(super) fn account() -> Result<String> {
-    output(Command::new("id").arg("-un"))
+pub(super) fn current_account() -> Result<String> {
+    run_for_stdout(Command::new("id").arg("-un"))
 }

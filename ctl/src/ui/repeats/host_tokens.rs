@@ -17,8 +17,8 @@ fn host_tokens(host: &Host) -> [String; 4] {
 /// hosts can be compared.
 pub(super) fn pattern(text: &str, host: &Host) -> String {
     let mut text = text.to_owned();
-    for (word, (mark, _)) in host_tokens(host).iter().zip(PLACEHOLDERS) {
-        text = replace_word(&text, word, mark);
+    for (word, (placeholder, _)) in host_tokens(host).iter().zip(PLACEHOLDERS) {
+        text = replace_word(&text, word, placeholder);
     }
     text
 }
@@ -48,12 +48,12 @@ fn word_positions(text: &str, word: &str) -> impl Iterator<Item = usize> {
     })
 }
 
-fn replace_word(text: &str, word: &str, by: &str) -> String {
+fn replace_word(text: &str, word: &str, replacement: &str) -> String {
     let mut replaced = String::new();
     let mut copied_until = 0;
     for at in word_positions(text, word) {
         replaced += &text[copied_until..at];
-        replaced += by;
+        replaced += replacement;
         copied_until = at + word.len();
     }
     replaced + &text[copied_until..]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use api::format::grouped;
+use api::format::group_digits;
 use serde_json::json;
 use workload::speed::{Workload, Write};
 
@@ -66,7 +66,7 @@ pub(super) fn table(results: &Results) -> Table {
             let mut cells = vec![
                 std::mem::take(&mut title).to_owned(),
                 server.to_owned(),
-                grouped(speed.median as u64),
+                group_digits(speed.median as u64),
                 or_dash(of_haproxy.map(Summary::with_range)),
                 or_dash(of_baseline.map(Summary::with_range)),
             ];

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use api::format::grouped;
+use api::format::group_digits;
 use serde_json::json;
 use workload::speed::Workload;
 
@@ -75,9 +75,9 @@ pub(super) fn keys(results: &Results) -> Table {
         rows.push(Row {
             json: json!({ "keys": own.x, "server": own.server, "per_second": own.per_second, "share": share }),
             cells: vec![
-                grouped(own.x as u64),
+                group_digits(own.x as u64),
                 own.server.to_owned(),
-                grouped(own.per_second as u64),
+                group_digits(own.per_second as u64),
                 format!("{:.0} %", share * 100.0),
                 format!("{:.2}", own.cpu_us),
             ],

@@ -69,7 +69,7 @@ impl Line {
 }
 
 /// Formats a number with at most three digits, such as `0.25`, `12.3k` or `1M`.
-pub(super) fn short(number: f64) -> String {
+pub(super) fn format_compact(number: f64) -> String {
     let (number, unit) = match number {
         999_500.0.. => (number / 1e6, "M"),
         999.5.. => (number / 1e3, "k"),
@@ -135,8 +135,8 @@ impl Plot {
             .x_labels(if self.x.1 == Scale::Log { 8 } else { 10 })
             .y_labels(8)
             .y_max_light_lines(if self.y == Scale::Log { 10 } else { 1 })
-            .x_label_formatter(&|x| short(*x))
-            .y_label_formatter(&|y| short(*y))
+            .x_label_formatter(&|x| format_compact(*x))
+            .y_label_formatter(&|y| format_compact(*y))
             .draw()?;
         // The first line is drawn last, so that it is on top.
         for line in self.lines.iter().rev() {

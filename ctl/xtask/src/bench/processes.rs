@@ -9,7 +9,7 @@ use std::time::Duration;
 use deploy::poll::Poll;
 use redis_client::Connection;
 use serde_json::json;
-use workload::speed::{self, succeeded};
+use workload::speed::{self, ensure_success};
 
 use ctl::error::{Error, Kind, Result};
 use ctl::error::{file_error, internal};
@@ -66,8 +66,8 @@ pub(crate) fn paxosctl_gateway(paxosctl: &Path, listen: SocketAddr, leader: &str
 
 /// Returns the path of HAProxy. Debian installs it in a directory that is only in root's `PATH`.
 pub(super) fn haproxy() -> PathBuf {
-    let of_debian = PathBuf::from("/usr/sbin/haproxy");
-    if of_debian.exists() { of_debian } else { "haproxy".into() }
+    let debian_path = PathBuf::from("/usr/sbin/haproxy");
+    if debian_path.exists() { debian_path } else { "haproxy".into() }
 }
 
 pub(super) fn haproxy_for(listen: SocketAddr, leader: &str, dir: &Path) -> Result<Command> {
@@ -93,7 +93,7 @@ pub(crate) async fn start_proxy(
     let proxy = start_process(command, &log)?;
     let ping = async || {
         let mut connection = Connection::open(&listen.to_string(), REQUEST_TIMEOUT).await?;
-        succeeded(connection.call(&[b"PING"]).await?)
+        ensure_success(connection.call(&[b"PING"]).await?)
     };
     until_ready("the proxy", &log, ping).await?;
     Ok(proxy)
@@ -103,23 +103,23 @@ pub(super) fn start_process(mut command: Command, log: &Path) -> Result<ChildPro
     let out = File::create(log).and_then(|out| Ok((out.try_clone()?, out)));
     let (out, err) = out.map_err(file_error("open the log", log))?;
     command.stdin(Stdio::null()).stdout(out).stderr(err);
-    let doing = format!("start {}", command.get_program().display());
-    spawn_child(command).map_err(internal(&doing))
+    let description = format!("start {}", command.get_program().display());
+    spawn_child(command).map_err(internal(&description))
 }
 
 pub(super) async fn until_ready<T>(
     name: &str,
     log: &Path,
-    ask: impl AsyncFn() -> speed::Result<T>,
+    probe: impl AsyncFn() -> speed::Result<T>,
 ) -> Result<T> {
     let poll = Poll::within(START_TIMEOUT, Duration::from_millis(50));
     loop {
-        match ask().await {
+        match probe().await {
             Ok(response) => return Ok(response),
             Err(_) if poll.next_try().await => {}
             Err(cause) => {
-                let doing = format!("{name} is not ready after {START_TIMEOUT:?}");
-                let error = Error::new(Kind::Unavailable, doing).because(cause);
+                let description = format!("{name} is not ready after {START_TIMEOUT:?}");
+                let error = Error::new(Kind::Unavailable, description).because(cause);
                 return Err(error.because(last_lines(log, 5)));
             }
         }

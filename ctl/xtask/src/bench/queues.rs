@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ::bench::queues::{Measured, Scenario};
-use api::format::grouped;
+use api::format::group_digits;
 use serde_json::json;
 
 use super::rows::{Row, Table, or_dash};
@@ -94,9 +94,9 @@ fn row(name: &str, title: &str, server: Server, measured: Measured) -> Row {
         p50.map(milliseconds),
         p99.map(milliseconds),
         of_set.map(|ratio| format!("{ratio:.2} x")),
-        jobs_per_second.map(|speed| grouped(speed as u64)),
+        jobs_per_second.map(|speed| group_digits(speed as u64)),
         shares.map(|shares| shares.map(percent).join(" / ")),
-        log_entries.map(grouped),
+        log_entries.map(group_digits),
     ];
     Row { json, cells: cells.map(or_dash).into() }
 }

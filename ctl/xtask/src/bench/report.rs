@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use ::bench::floor::Floor;
-use api::format::grouped;
+use api::format::group_digits;
 use maud::{Markup, html};
 use monitoring::date::rfc3339;
 
 use super::Args;
 use super::curves::{CURVES, Curve};
-use super::plot::{Line, Plot, Point, Scale, short};
+use super::plot::{Line, Plot, Point, Scale, format_compact};
 use super::rows::{Table, or_dash};
 use super::servers::{GATEWAY, PAXOS, REPLICATED};
 use super::session::{Load, Results, distinct};
@@ -160,9 +160,9 @@ impl Report<'_> {
                         @for it in self.loads_of(curve) {
                             tr {
                                 td { (it.server) } td { (it.label) }
-                                td { (grouped(it.x as u64)) } td { (grouped(it.per_second as u64)) }
+                                td { (group_digits(it.x as u64)) } td { (group_digits(it.per_second as u64)) }
                                 @for number in [it.p50_ms, it.p99_ms, it.p999_ms, it.cpu_us, it.leader_us] {
-                                    td { (short(number)) }
+                                    td { (format_compact(number)) }
                                 }
                                 td { (or_dash(it.wait.clone())) }
                             }

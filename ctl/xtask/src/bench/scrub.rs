@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::format::grouped;
+use api::format::group_digits;
 use serde_json::json;
 use workload::speed::Workload;
 
@@ -52,7 +52,7 @@ pub(super) fn table(results: &Results) -> Table {
         };
         rows.push(Row {
             json: json!({ "name": label, "megabytes": megabytes, "thousands_per_second": thousands, "p99_ms": p99_ms }),
-            cells: vec![label.into(), grouped(megabytes as u64), thousands.with_range(), p99_ms.with_range()],
+            cells: vec![label.into(), group_digits(megabytes as u64), thousands.with_range(), p99_ms.with_range()],
         });
     }
     Table {

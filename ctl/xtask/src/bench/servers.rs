@@ -15,7 +15,7 @@ use config::{Members, PeerSecurity};
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
 use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
-use workload::speed::{self, Wait, succeeded};
+use workload::speed::{self, Wait, ensure_success};
 
 use super::Args;
 use super::processes::{self, REQUEST_TIMEOUT, START_TIMEOUT, haproxy, start_process, until_ready};
@@ -119,9 +119,9 @@ impl Running {
     /// Removes all keys and loads the scripts. Not supported for etcd.
     pub(super) async fn reset(&self) -> speed::Result<()> {
         let mut connection = self.owner().connect(0).await?;
-        succeeded(connection.call(&[b"FLUSHALL"]).await?)?;
+        ensure_success(connection.call(&[b"FLUSHALL"]).await?)?;
         for script in speed::SCRIPTS {
-            succeeded(connection.call(&[b"SCRIPT", b"LOAD", script.as_bytes()]).await?)?;
+            ensure_success(connection.call(&[b"SCRIPT", b"LOAD", script.as_bytes()]).await?)?;
         }
         Ok(())
     }
@@ -129,9 +129,9 @@ impl Running {
     /// Places one follower at a round-trip time of [`NEAR`] from the leader, one at `round_trip`
     /// and two at [`FAR`], so that the nearest majority replies after `round_trip`.
     pub(super) fn set_distance(&self, round_trip: Duration) {
-        let of_leader = NEAR / 2;
+        let leader_delay = NEAR / 2;
         for (relay, round_trip) in self.relays.iter().zip([NEAR, NEAR, round_trip, FAR, FAR]) {
-            relay.set_delay(round_trip - of_leader);
+            relay.set_delay(round_trip - leader_delay);
         }
     }
 
@@ -158,10 +158,10 @@ impl Running {
         let (cluster, leader) =
             self.paxos.as_ref().ok_or("only a Paxos cluster can be scrubbed")?;
         let node = &cluster.nodes[*leader as usize - 1];
-        let ask = |request| node.admin(&request).map_err(|error| error.to_string());
-        ask(Request::ScrubSlowly)?;
+        let admin_request = |request| node.admin(&request).map_err(|error| error.to_string());
+        admin_request(Request::ScrubSlowly)?;
         let result = work.await;
-        let response: serde_json::Value = serde_json::from_str(&ask(Request::Scrub)?)?;
+        let response: serde_json::Value = serde_json::from_str(&admin_request(Request::Scrub)?)?;
         while node.status().await.and_then(|it| it.scrub).ok_or("the leader exited")?.finished_count
             < response["finished_count"].as_u64().unwrap_or(0)
         {
@@ -290,7 +290,7 @@ impl Server {
         let preset = if layout == Layout::Distant { "wan" } else { &args.config };
         let spec = Spec {
             base_port: args.base_port,
-            behaviour: setup::behaviour(preset)?,
+            behaviour: setup::load_preset(preset)?,
             peers: if layout == Layout::Tls { PeerSecurity::Tls } else { PeerSecurity::Plain },
             ..Spec::new(self.processes.into(), dir, self.binary(args)?)
         };
@@ -377,7 +377,7 @@ impl Server {
             processes.push(start_process(command, &dir.join(format!("e{i}.log")))?);
         }
         let mut addresses: Vec<String> = all().map(|i| client(i).to_string()).collect();
-        let leader = async || bench::etcd::leader(&addresses).await;
+        let leader = async || bench::etcd::find_leader(&addresses).await;
         let leader = until_ready("etcd", &dir.join("e0.log"), leader).await?;
         addresses.swap(0, leader);
         processes.swap(0, leader);
@@ -413,7 +413,7 @@ impl Server {
         let log = dir.join(format!("{}/redis.log", self.processes - 1));
         let ready = async || {
             let mut connection = running.owner().connect(0).await?;
-            has_replicas(&mut connection, self.processes - 1).await?;
+            check_replication(&mut connection, self.processes - 1).await?;
             supported_waits(&mut connection, self.processes / 2).await
         };
         running.waits = until_ready(self.name, &log, ready).await?;
@@ -444,8 +444,8 @@ async fn insert_relays(cluster: &LocalCluster) -> Result<Vec<Relay>> {
 }
 
 /// Writes a key, and checks that all Redis replicas receive it within one second.
-async fn has_replicas(connection: &mut Connection, replicas: u16) -> speed::Result<()> {
-    succeeded(connection.call(&[b"SET", b"bench:probe", b"1"]).await?)?;
+async fn check_replication(connection: &mut Connection, replicas: u16) -> speed::Result<()> {
+    ensure_success(connection.call(&[b"SET", b"bench:probe", b"1"]).await?)?;
     match connection.call(&[b"WAIT", replicas.to_string().as_bytes(), b"1000"]).await? {
         Reply::Integer(count) if count == i64::from(replicas) => Ok(()),
         other => Err(format!("a write did not reach {replicas} replicas: {other:?}").into()),

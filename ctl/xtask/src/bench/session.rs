@@ -168,20 +168,20 @@ pub(super) async fn run_all(
         };
         let failures_before = results.failures.len();
         for (number, step) in (first..).zip(steps) {
-            let doing = format!("{}: {}", server.name, step.name);
+            let description = format!("{}: {}", server.name, step.name);
             if let Work::Fill(keys) = &step.work
                 && usage::available_bytes()
                     < keys.len() as u64 * u64::from(server.processes) * FREE_BYTES_PER_KEY
             {
                 context.ui.warn(format!(
-                    "skipped {doing} for {} keys and above: not enough memory",
+                    "skipped {description} for {} keys and above: not enough memory",
                     keys.end
                 ));
                 break;
             }
-            show_progress(&doing, number, total, context);
+            show_progress(&description, number, total, context);
             if let Err(error) = run(step, server, &running, args, &mut results).await {
-                results.failures.push(format!("{doing}: {error}"));
+                results.failures.push(format!("{description}: {error}"));
                 break;
             }
         }
@@ -194,12 +194,16 @@ pub(super) async fn run_all(
     Ok(results)
 }
 
-fn show_progress(doing: &str, done: usize, total: usize, context: &Context) {
+fn show_progress(description: &str, done: usize, total: usize, context: &Context) {
     match context.ui.stderr_is_live {
-        true => {
-            context.ui.bar("bench", &format!("{doing:48}"), done as u64, total as u64, Unit::Steps)
-        }
-        false => context.ui.step(&format!("{}/{total}", done + 1), doing),
+        true => context.ui.bar(
+            "bench",
+            &format!("{description:48}"),
+            done as u64,
+            total as u64,
+            Unit::Steps,
+        ),
+        false => context.ui.step(&format!("{}/{total}", done + 1), description),
     }
 }
 

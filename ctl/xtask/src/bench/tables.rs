@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::bench::jobs::Kind;
-use api::format::grouped;
+use api::format::group_digits;
 use serde_json::json;
 use workload::speed::{Workload, Write};
 
@@ -161,7 +161,7 @@ fn main_sessions(duration: Duration, rounds: u16) -> Vec<Session> {
 }
 
 /// Returns the non-empty tables.
-pub(super) fn of(results: &Results) -> Vec<Table> {
+pub(super) fn build_all(results: &Results) -> Vec<Table> {
     let tables = [
         comparison(results),
         half_load(results),
@@ -212,7 +212,7 @@ fn comparison(results: &Results) -> Table {
                 "of_baseline": of_baseline,
             });
             let [middle, min, max] =
-                [speed.median, speed.min, speed.max].map(|it| grouped(it as u64));
+                [speed.median, speed.min, speed.max].map(|it| group_digits(it as u64));
             let mut cells = vec![
                 std::mem::take(&mut title).to_owned(),
                 server.name.to_owned(),
@@ -224,7 +224,7 @@ fn comparison(results: &Results) -> Table {
                 json[key] = json!(number);
                 cells.push(or_dash(number.map(|number| format!("{number:.decimals$}"))));
             }
-            let wait = waits(loads());
+            let wait = format_wait_counts(loads());
             json["wait"] = json!(wait);
             cells.push(or_dash(wait));
             rows.push(Row { json, cells });
@@ -290,7 +290,7 @@ fn half_load(results: &Results) -> Table {
             let cells = vec![
                 std::mem::take(&mut title).to_owned(),
                 server.to_owned(),
-                grouped(rate as u64),
+                group_digits(rate as u64),
                 or_dash(reads.map(Summary::with_range)),
                 or_dash(writes.map(Summary::with_range)),
                 overloaded.to_string(),
@@ -316,7 +316,7 @@ fn half_load(results: &Results) -> Table {
 
 /// Formats the number of `rounds` in which each replica wait command (`WAIT` or `WAITAOF`) gave the
 /// best result.
-fn waits<'a>(rounds: impl Iterator<Item = &'a Load>) -> Option<String> {
+fn format_wait_counts<'a>(rounds: impl Iterator<Item = &'a Load>) -> Option<String> {
     let mut counts = BTreeMap::new();
     for round in rounds {
         *counts.entry(round.wait.as_ref()?).or_insert(0) += 1;
@@ -335,7 +335,7 @@ fn commands(results: &Results) -> Table {
             let cells = vec![
                 std::mem::take(&mut title).to_owned(),
                 own.server.to_owned(),
-                grouped(own.per_second as u64),
+                group_digits(own.per_second as u64),
                 or_dash(of_set.map(|share| format!("{:.0} %", share * 100.0))),
                 or_dash(own.wait.clone()),
             ];

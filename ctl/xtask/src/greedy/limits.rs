@@ -46,8 +46,8 @@ pub async fn run(args: &Args, words: &str, context: &Context) -> Result<()> {
     let head = ["limit", "request", "connection", "request ms", "others wait ms", "checks"];
     context.print_list("limits", &head, items);
     if failed_count > 0 {
-        let doing = format!("checks failed in {failed_count} of the rows");
-        return Err(Error::new(Kind::Unavailable, doing));
+        let message = format!("checks failed in {failed_count} of the rows");
+        return Err(Error::new(Kind::Unavailable, message));
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ impl Runner {
                 job = None;
                 start_at = Instant::now();
             }
-            if let Some(end) = job.as_ref().and_then(Job::end) {
+            if let Some(end) = job.as_ref().and_then(Job::exit_status) {
                 job = None;
                 if end.exit_status() != Some(0) {
                     start_at = self.start_later("crashed or was killed");
@@ -118,7 +118,7 @@ impl Runner {
 impl Job {
     /// Returns the exit status, or `None` while the job is running. Does not reap the process, so
     /// that its process group id cannot be reused.
-    fn end(&self) -> Option<WaitIdStatus> {
+    fn exit_status(&self) -> Option<WaitIdStatus> {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         rustix::process::waitid(WaitId::Pid(Pid::from_child(&self.0)), options).ok()?
     }

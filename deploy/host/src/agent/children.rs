@@ -16,7 +16,7 @@ pub(super) struct Node {
     pub(super) pid: u32,
     pub(super) deployment: Deployment,
     pub(super) is_gateway: bool,
-    pub(super) began: Instant,
+    pub(super) started_at: Instant,
     pub(super) unconfirmed: Option<TimedDeployment>,
     /// When to send SIGKILL. Set once the process has been asked to exit.
     pub(super) kill_at: Option<Instant>,
@@ -37,7 +37,7 @@ impl Node {
     /// Returns the deadline for confirming this deployment, or `None` if it is already confirmed.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let seconds = self.unconfirmed.as_ref()?.seconds.min(u32::MAX.into());
-        Some(self.began + Duration::from_secs(seconds))
+        Some(self.started_at + Duration::from_secs(seconds))
     }
 
     /// Asks the process to exit, and schedules a SIGKILL in case it does not.
@@ -69,7 +69,7 @@ impl Node {
         Running {
             pid: self.pid,
             deployment: self.deployment.clone(),
-            uptime_seconds: self.began.elapsed().as_secs(),
+            uptime_seconds: self.started_at.elapsed().as_secs(),
             unconfirmed: self.unconfirmed.as_ref().map(|timed| timed.unconfirmed.clone()),
             is_stopping: self.kill_at.is_some(),
         }
@@ -114,14 +114,14 @@ impl OldProcesses {
 
     /// Reaps the processes that have exited, and returns their pids and exit statuses.
     pub(super) fn reap_exited(&mut self) -> Vec<(u32, ExitStatus)> {
-        let mut ended = Vec::new();
-        let mut has_ended = |node: &mut Node| {
+        let mut exited = Vec::new();
+        let mut has_exited = |node: &mut Node| {
             let Ok(Some(status)) = node.child.try_wait() else { return false };
-            ended.push((node.pid, status));
+            exited.push((node.pid, status));
             true
         };
-        self.predecessor.take_if(&mut has_ended);
-        self.leaving.retain_mut(|node| !has_ended(node));
-        ended
+        self.predecessor.take_if(&mut has_exited);
+        self.leaving.retain_mut(|node| !has_exited(node));
+        exited
     }
 }

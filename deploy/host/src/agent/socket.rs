@@ -95,8 +95,8 @@ pub(crate) struct AgentResponse {
 /// may use the same path.
 fn name(deploy_dir: &Path) -> String {
     let root = Path::new("/").metadata().map_or((0, 0), |root| (root.dev(), root.ino()));
-    let place = format!("{root:?} {}", real_path(deploy_dir).display());
-    format!("paxos-host-{:.32}", digest::of_bytes(place.as_bytes()))
+    let location = format!("{root:?} {}", real_path(deploy_dir).display());
+    format!("paxos-host-{:.32}", digest::of_bytes(location.as_bytes()))
 }
 
 pub(super) fn address(deploy_dir: &Path) -> io::Result<SocketAddr> {
@@ -110,12 +110,12 @@ pub(crate) fn send(
     uid: u32,
     request: &AgentRequest,
 ) -> Result<Option<AgentResponse>> {
-    let doing = "reach the host agent";
+    let action = "reach the host agent";
     let stream = match connect(deploy_dir) {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(None),
-        stream => stream.cannot(doing)?,
+        stream => stream.cannot(action)?,
     };
-    let peer = socket_peercred(&stream).cannot(doing)?;
+    let peer = socket_peercred(&stream).cannot(action)?;
     let agent_pid = peer.pid.as_raw_nonzero().get().unsigned_abs();
     if peer.uid.as_raw() != uid {
         return fail(format!(
@@ -126,11 +126,11 @@ pub(crate) fn send(
         ));
     }
     let mut line = serde_json::to_string(request).expect("all keys are strings") + "\n";
-    let exchanged = (&stream).write_all(line.as_bytes()).and_then(|()| {
+    let read_result = (&stream).write_all(line.as_bytes()).and_then(|()| {
         line.clear();
         BufReader::new((&stream).take(MESSAGE_BYTES_MAX)).read_line(&mut line)
     });
-    match exchanged {
+    match read_result {
         Err(error) if error.kind() == ErrorKind::WouldBlock => fail(format!(
             "the host agent (process {agent_pid}) is not responding: it may be frozen, or its disk \
              may be hung"

@@ -198,14 +198,16 @@ pub struct SupervisorState {
     #[serde(rename = "offered")]
     pub available_boot: Boot,
     /// True if this host can enforce `memory_max`.
-    pub limits_memory: bool,
+    #[serde(rename = "limits_memory")]
+    pub can_limit_memory: bool,
     /// True if the agent is running, so the node is restarted after a crash.
     #[serde(rename = "is_watched")]
     pub is_agent_running: bool,
     /// True if an operator stopped the node, so it stays stopped after a reboot.
     pub is_stopped: bool,
     /// True if an operator stopped this particular node, for example for a repair.
-    pub is_held: bool,
+    #[serde(rename = "is_held")]
+    pub is_held_stopped: bool,
     /// True if the installed agent is running a gateway and can start an unconfirmed deployment
     /// alongside it.
     #[serde(rename = "can_start_beside")]
@@ -226,7 +228,8 @@ pub struct DataDirectory {
     pub nested_node: Option<String>,
     /// The previous data directory, if the inventory specifies a new one and the data has not been
     /// moved yet.
-    pub left_in: Option<String>,
+    #[serde(rename = "left_in")]
+    pub previous_data_dir: Option<String>,
     /// The name of a backup that the node would load on its first start.
     pub backup: Option<String>,
     /// The name of a backup that an interrupted run did not finish copying.
@@ -402,7 +405,8 @@ pub struct Probe {
     pub is_listen_address_missing: bool,
     /// The hard limit on open files for a login session, and for the running node.
     pub nofile: u64,
-    pub nofile_of_node: Option<u64>,
+    #[serde(rename = "nofile_of_node")]
+    pub node_nofile: Option<u64>,
     pub syncs_us: Vec<u64>,
     /// True if systemd kills an account's processes at logout.
     pub kills_user_processes: bool,
@@ -466,7 +470,7 @@ pub struct Holder {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct LockStatus {
     /// Empty if the holder could not write its name, for example on a full disk.
     pub holder: Holder,
     /// True if the command has disconnected. The host releases the lock once it has finished the
@@ -496,7 +500,7 @@ pub enum Failure {
     #[serde(rename = "Trouble")]
     DirectoryProblem(DirectoryProblem),
     /// Another command holds the operator lock.
-    Locked(Held),
+    Locked(LockStatus),
     /// This command does not hold the operator lock, or has lost it.
     LockLost,
     /// A file could not be read or written because of permissions, a full disk or a read-only file

@@ -130,7 +130,10 @@ fn data_in_a_previous_directory_and_unknown_files_are_reported() {
     host.up().0.ask(Stop);
     let previous = std::mem::replace(&mut host.data, "/nowhere".into());
     let data = host.connect().ask(SURVEY).data;
-    assert_eq!((data.content, data.left_in), (Data::Blank, Some(previous.display().to_string())));
+    assert_eq!(
+        (data.content, data.previous_data_dir),
+        (Data::Blank, Some(previous.display().to_string()))
+    );
     host.data = previous;
     host.sh("rm -r disk/deploy disk/data/identity");
     assert_eq!(host.connect().ask(SURVEY).data.content, Data::Unidentified { files: 2 });

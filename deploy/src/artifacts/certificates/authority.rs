@@ -59,7 +59,7 @@ impl Authority {
                      command. If the key is lost, see `--new-ca` in `paxosctl up --help`",
                 ));
         }
-        let key = files::key_of(&files::chain(ca)?, ca_key)?;
+        let key = files::read_matching_key(&files::read_chain(ca)?, ca_key)?;
         let key = KeyPair::try_from(key.der()).map_err(|cause| files::cannot_use(ca_key, cause))?;
         let issuer = Issuer::new(authority_params(&key), key);
         Ok(Authority { issuer, trust: Trust::of(Some(ca))? })
@@ -113,9 +113,9 @@ fn authority_params(key: &KeyPair) -> CertificateParams {
 fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
     let write = || {
         std::fs::create_dir_all(local_file::parent_dir(path))?;
-        let mut part = local_file::create_temp_for(path, mode)?;
-        part.write_all(text.as_bytes())?;
-        local_file::persist(part, path)
+        let mut temp_file = local_file::create_temp_for(path, mode)?;
+        temp_file.write_all(text.as_bytes())?;
+        local_file::persist(temp_file, path)
     };
     write().map_err(|cause| Error::usage(format!("cannot write {}", path.display())).because(cause))
 }

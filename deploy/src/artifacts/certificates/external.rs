@@ -76,7 +76,7 @@ fn read_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey> {
     let error = |path: &Path| Error::usage(format!("cannot use {}", path.display()));
     let read = |path| std::fs::read(path).map_err(|cause| error(path).because(cause));
     let chain = Vec::from_iter(CertificateDer::pem_slice_iter(&read(certificate)?).flatten());
-    let Some(public_key) = chain.first().and_then(|own| public_key(own).ok()) else {
+    let Some(public_key) = chain.first().and_then(|leaf| public_key(leaf).ok()) else {
         return Err(error(certificate).because("the file contains no PEM certificate"));
     };
     let private_key = Key::parse(&String::from_utf8_lossy(&read(key)?)).map_err(|cause| {
@@ -138,12 +138,18 @@ impl Verifier {
         roots: &RootCertStore,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let signed = Signed::parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
+        let signed =
+            SignedCertificate::parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
         // Skip CAs with name constraints, because this function cannot enforce them.
         let mut roots = roots.roots.iter().filter(|root| root.name_constraints.is_none());
         let algorithms = self.algorithms.all;
         if !roots.any(|root| {
-            verifies(&webpki::spki_for_anchor(root), algorithms, &signed.body, &signed.signature)
+            is_valid_signature(
+                &webpki::spki_for_anchor(root),
+                algorithms,
+                &signed.body,
+                &signed.signature,
+            )
         }) {
             return Err(CertificateError::UnknownIssuer);
         }
@@ -209,7 +215,7 @@ impl ServerCertVerifier for Verifier {
         let scheme_entry =
             self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         let algorithms = scheme_entry.map_or(&[][..], |(_, algorithms)| algorithms);
-        if !verifies(&public_key(certificate)?, algorithms, message, signed.signature()) {
+        if !is_valid_signature(&public_key(certificate)?, algorithms, message, signed.signature()) {
             return Err(CertificateError::BadSignature.into());
         }
         Ok(HandshakeSignatureValid::assertion())
@@ -218,10 +224,10 @@ impl ServerCertVerifier for Verifier {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature_with_raw_key(message, &public_key(own)?, signed, &self.algorithms)
+        verify_tls13_signature_with_raw_key(message, &public_key(leaf)?, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -240,7 +246,7 @@ fn public_key(
 
 /// Returns whether `signature` is a valid signature of `message` by `key`, under any of the
 /// `algorithms`.
-fn verifies(
+fn is_valid_signature(
     key: &SubjectPublicKeyInfoDer<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],
     message: &[u8],
@@ -252,18 +258,18 @@ fn verifies(
 
 /// The parts of a certificate that are needed to verify its signature and its validity period (RFC
 /// 5280, 4.1). Times are Unix timestamps in seconds.
-struct Signed {
+struct SignedCertificate {
     body: Vec<u8>,
     signature: Vec<u8>,
     not_before: i64,
     not_after: i64,
 }
 
-impl Signed {
+impl SignedCertificate {
     /// Parses a DER certificate, which is a sequence of body, algorithm and signature. The body
     /// starts with an optional version, followed by the serial number, algorithm, issuer and
     /// validity.
-    fn parse(certificate: &[u8]) -> ASN1Result<Signed> {
+    fn parse(certificate: &[u8]) -> ASN1Result<SignedCertificate> {
         let (body, signature) = yasna::parse_der(certificate, |reader| {
             reader.read_sequence(|parts| {
                 let body = parts.next().read_der()?;
@@ -279,18 +285,19 @@ impl Signed {
                 for _serial_algorithm_issuer in 0..3 {
                     parts.next().read_der()?;
                 }
-                let validity =
-                    parts.next().read_sequence(|it| Ok((time(it.next())?, time(it.next())?)))?;
+                let validity = parts.next().read_sequence(|it| {
+                    Ok((read_timestamp(it.next())?, read_timestamp(it.next())?))
+                })?;
                 // Skip the remaining fields, because the parser rejects trailing data.
                 while parts.read_optional(|other| other.read_der())?.is_some() {}
                 Ok(validity)
             })
         })?;
-        Ok(Signed { body, signature, not_before, not_after })
+        Ok(SignedCertificate { body, signature, not_before, not_after })
     }
 }
 
-fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
+fn read_timestamp(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
     if reader.lookahead_tag()? == TAG_UTCTIME {
         return Ok(reader.read_utctime()?.datetime().unix_timestamp());
     }

@@ -18,12 +18,12 @@ fn read(path: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-pub(super) fn chain(path: &Path) -> Result<Chain> {
+pub(super) fn read_chain(path: &Path) -> Result<Chain> {
     Chain::parse(&read(path)?).map_err(|cause| cannot_use(path, cause))
 }
 
 /// Reads a private key and checks that it matches `chain`.
-pub(super) fn key_of(chain: &Chain, path: &Path) -> Result<Key> {
+pub(super) fn read_matching_key(chain: &Chain, path: &Path) -> Result<Key> {
     let key = Key::parse(&read(path)?).map_err(|cause| cannot_use(path, cause))?;
     chain.with_key(&key).map_err(|cause| cannot_use(path, cause))?;
     Ok(key)

@@ -16,7 +16,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
         member.call("look up the backup executable", FindProgram(executable.clone())).await
     };
     let mut findings = Vec::from_iter(missing_environment(backup));
-    for (member, is_found) in fleet.each(|host| host.votes(), search).await {
+    for (member, is_found) in fleet.each(|host| host.is_voter(), search).await {
         let (result, message) = match is_found {
             Ok(true) => (Outcome::Pass, format!("{executable} is installed")),
             Ok(false) => (

@@ -72,10 +72,10 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
     network.from_here = from_here.concat();
     let mut findings = network.probe_failures.clone();
     let is_wan = inventory.cluster.config == ConfigChoice::Preset("wan".to_owned());
-    findings.extend(network.round_trips(&targets, is_wan));
+    findings.extend(network.check_round_trips(&targets, is_wan));
     for host in targets {
-        findings.extend(network.peer_port(host));
-        findings.extend(network.public_ports(host));
+        findings.extend(network.check_peer_port(host));
+        findings.extend(network.check_public_ports(host));
     }
     findings
 }
@@ -85,7 +85,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
 pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let targets = targets(inventory, fleet);
     let network = probe_from_hosts(&targets, fleet).await;
-    targets.into_iter().filter_map(|host| network.peer_port(host)).collect()
+    targets.into_iter().filter_map(|host| network.check_peer_port(host)).collect()
 }
 
 /// Returns true if none of the `addresses` accepts a connection from this machine, and at least one
@@ -171,10 +171,10 @@ async fn probe_from_here(inventory: &Inventory, fleet: &Fleet, port: Port) -> Ve
         let address = routes.to(host);
         let mut addresses = vec![address.clone(), port.advertised(host)];
         addresses.dedup();
-        let tried =
+        let connections =
             connect_from_here(addresses.into_iter().map(|it| target(it, 1)).collect()).await;
-        let state = PortState::of(&tried[0]);
-        let advertised = tried.get(1).map_or(state, PortState::of);
+        let state = PortState::of(&connections[0]);
+        let advertised = connections.get(1).map_or(state, PortState::of);
         LocalAttempt { to: host.id, port, address, state, advertised }
     };
     let hosts = fleet.members.iter().map(|member| &*member.host);
@@ -220,7 +220,7 @@ fn finding(node: &str, result: Outcome, message: String) -> Finding {
 
 /// Names the hosts that made these connection `attempts`. If several did and `others` is empty,
 /// returns "the other hosts" instead, so that the message is the same for every target.
-fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
+fn describe_sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
     if attempts.len() > 1 && others.is_empty() {
         return "the other hosts".to_owned();
     }
@@ -247,7 +247,7 @@ impl Network {
 
     /// Reports the round-trip time between each pair of hosts. Only the slowest pair can get a
     /// warning, because a single inventory setting (the `wan` preset) is the remedy for every pair.
-    fn round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
+    fn check_round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
         let mut trips = Vec::new();
         for host in hosts {
             let (reached, _) = self.reached_and_blocked(host, host.peer_port);
@@ -269,25 +269,25 @@ impl Network {
     }
 
     /// Returns a failure if another host cannot reach `host`'s peer port.
-    fn peer_port(&self, host: &Host) -> Option<Finding> {
+    fn check_peer_port(&self, host: &Host) -> Option<Finding> {
         let (reached, blocked) = self.reached_and_blocked(host, host.peer_port);
         let message = format!(
             "the peer port {} cannot be reached from {}: open it in the firewall between the hosts",
             host.peer_port,
-            sources(&blocked, &reached)
+            describe_sources(&blocked, &reached)
         );
         (!blocked.is_empty()).then(|| finding(&host.name, Outcome::Fail, message))
     }
 
     /// Evaluates the client and HTTP ports. A blocked port is only a warning, because a firewall
     /// that blocks this machine may still admit the real clients.
-    fn public_ports(&self, host: &Host) -> Vec<Finding> {
+    fn check_public_ports(&self, host: &Host) -> Vec<Finding> {
         let attempts = self.from_here.iter().filter(|own| own.to == host.id && !is_private(host));
-        attempts.map(|own| self.public_port(host, own)).collect()
+        attempts.map(|own| self.check_public_port(host, own)).collect()
     }
 
     /// Evaluates this machine's attempt to reach `host`'s client or HTTP port.
-    fn public_port(&self, host: &Host, attempt: &LocalAttempt) -> Finding {
+    fn check_public_port(&self, host: &Host, attempt: &LocalAttempt) -> Finding {
         let (name, users) = match attempt.port {
             Port::Client => ("client", "`call`, `bench`, `import` and Redis clients"),
             Port::Http => ("HTTP", "browsers and `monitor up`"),
@@ -300,7 +300,7 @@ impl Network {
             let also_blocked = if blocked.is_empty() {
                 String::new()
             } else {
-                sources(&blocked, &reached) + " and "
+                describe_sources(&blocked, &reached) + " and "
             };
             let text = format!(
                 "cannot be reached from {also_blocked}this machine (at {address}): if {users} need \
@@ -361,8 +361,9 @@ mod tests {
         let (port, address) = (Port::Client, n1.client_endpoint());
         let own = |state| LocalAttempt { to: 1, port, address, state, advertised: state };
         network.from_here.extend(here.map(own));
-        let mut all = [network.round_trips(&[n1], false), network.public_ports(n1)].concat();
-        all.extend(network.peer_port(n1).into_iter().chain(network.probe_failures));
+        let mut all =
+            [network.check_round_trips(&[n1], false), network.check_public_ports(n1)].concat();
+        all.extend(network.check_peer_port(n1).into_iter().chain(network.probe_failures));
         let not_passed = all.iter().filter(|finding| finding.result != Outcome::Pass);
         not_passed.map(|finding| format!("{:?} {}", finding.result, finding.message)).collect()
     }
@@ -404,7 +405,7 @@ mod tests {
             let address = address.to_owned();
             let own =
                 LocalAttempt { to: 1, port: Port::Client, address, state, advertised: Blocked };
-            let Finding { result, message, .. } = network.public_port(host, &own);
+            let Finding { result, message, .. } = network.check_public_port(host, &own);
             assert!(result == Outcome::Warn && message.to_string().contains(expected), "{message}");
         }
     }

@@ -44,7 +44,7 @@ fn fail(message: impl Into<Message>) -> CheckResult {
 }
 
 /// Returns the findings of all checks that involve only this host.
-pub(super) fn host(
+pub(super) fn check_host(
     host: &Host,
     architectures: &[String],
     allows_volatile: bool,
@@ -52,18 +52,18 @@ pub(super) fn host(
 ) -> Vec<Finding> {
     let Inspection { facts, probe, .. } = inspection;
     let checks = [
-        ("ssh", vec![login(host, facts)]),
-        ("arch", vec![arch(architectures, &facts.arch)]),
-        ("folders", directories(host, facts, probe)),
-        ("ports", ports(host, probe)),
-        ("disk", vec![disk(host, facts)]),
-        ("disk", deploy_disk(host, probe)),
-        ("storage", storage(host, inspection, allows_volatile)),
-        ("fsync", sync_latency(host, facts, probe)),
-        ("nofile", vec![nofile(host, facts, probe)]),
-        ("clock", vec![clock(inspection)]),
-        ("logind", logind(host, facts, probe)),
-        ("boot", vec![boot(host, facts, probe)]),
+        ("ssh", vec![check_login(host, facts)]),
+        ("arch", vec![check_arch(architectures, &facts.arch)]),
+        ("folders", check_directories(host, facts, probe)),
+        ("ports", check_ports(host, probe)),
+        ("disk", vec![check_data_disk(host, facts)]),
+        ("disk", check_deploy_disk(host, probe)),
+        ("storage", check_storage(host, inspection, allows_volatile)),
+        ("fsync", check_sync_latency(host, facts, probe)),
+        ("nofile", vec![check_open_file_limit(host, facts, probe)]),
+        ("clock", vec![check_clock(inspection)]),
+        ("logind", check_logind(host, facts, probe)),
+        ("boot", vec![check_start_at_boot(host, facts, probe)]),
     ];
     let mut findings = Vec::new();
     for (check, results) in checks {
@@ -74,8 +74,8 @@ pub(super) fn host(
     findings
 }
 
-/// Fails if the node binary is not available for the architecture `arch`.
-fn arch(architectures: &[String], arch: &str) -> CheckResult {
+/// Fails if the node binary is not available for the architecture `check_arch`.
+fn check_arch(architectures: &[String], arch: &str) -> CheckResult {
     if architectures.is_empty() || architectures.iter().any(|built| built == arch) {
         return pass(arch);
     }
@@ -86,7 +86,7 @@ fn arch(architectures: &[String], arch: &str) -> CheckResult {
     ))
 }
 
-fn login(host: &Host, facts: &Facts) -> CheckResult {
+fn check_login(host: &Host, facts: &Facts) -> CheckResult {
     match &host.ssh.user {
         Some(login) if login != "root" && facts.user == "root" => {
             pass(format!("logged in as {login}, with sudo"))
@@ -96,7 +96,7 @@ fn login(host: &Host, facts: &Facts) -> CheckResult {
 }
 
 /// Checks the open file limit, both for a new login session and for the running node or service.
-fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
+fn check_open_file_limit(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
     let role = host.role();
     let needed = host.limits.nofile.unwrap_or(NOFILE_WARN);
     if facts.supervisor.available_boot == Boot::System {
@@ -105,7 +105,7 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
     let is_set_in_inventory = host.limits.nofile.is_some();
     let login_limit = probe.nofile;
     // If no process is running, only the login session's limit matters.
-    let process_limit = probe.nofile_of_node.unwrap_or(u64::MAX);
+    let process_limit = probe.node_nofile.unwrap_or(u64::MAX);
     if login_limit >= needed {
         // `paxosctl up` restarts the node with the limit from the inventory.
         if process_limit >= needed || is_set_in_inventory {
@@ -126,7 +126,7 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
 }
 
 /// Checks the host's clock offset, allowing for the measurement error.
-fn clock(inspection: &Inspection) -> CheckResult {
+fn check_clock(inspection: &Inspection) -> CheckResult {
     let (offset, error_ms) = (inspection.clock_offset_ms, inspection.clock_error_ms);
     let remedy = ": install chrony or systemd-timesyncd to synchronize the clock";
     let (result, remedy) = match offset.abs() - error_ms {
@@ -142,7 +142,7 @@ fn clock(inspection: &Inspection) -> CheckResult {
 
 /// Warns if logind would kill the node or service when the user logs out. systemd services are not
 /// affected.
-fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
+fn check_logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
     let role = host.role();
     let user = &facts.user;
     if !probe.kills_user_processes
@@ -158,7 +158,7 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
 }
 
 /// Checks the deploy and data directories. Returns one failure per problem, or a single pass.
-fn directories(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
+fn check_directories(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
     // A well-behaved host reports at most one problem for each of its two directories.
     let problems = facts.problems.iter().chain(probe.problems.iter().take(2));
     let diagnoses = problems.map(|problem| diagnosis::of(host, problem));
@@ -171,7 +171,7 @@ fn directories(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
 }
 
 /// Reports directories that can lose their files or are on an unsuitable file system.
-fn storage(host: &Host, inspection: &Inspection, allows_volatile: bool) -> Vec<CheckResult> {
+fn check_storage(host: &Host, inspection: &Inspection, allows_volatile: bool) -> Vec<CheckResult> {
     let role = host.role();
     let remedy = diagnosis::PERSISTENT_STORAGE_HINT;
     let mut found = Vec::new();
@@ -212,7 +212,7 @@ fn storage(host: &Host, inspection: &Inspection, allows_volatile: bool) -> Vec<C
 }
 
 /// Checks whether the node or service starts automatically after a reboot.
-fn boot(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
+fn check_start_at_boot(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
     let role = host.role();
     let wants_autostart = host.supervisor != hosts::Supervisor::None;
     if wants_autostart && facts.supervisor.available_boot == Boot::None && probe.is_denied_by_cron {
@@ -246,7 +246,7 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
 }
 
 /// Checks that the host can listen on its ports. Returns one failure per problem, or a single pass.
-pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<CheckResult> {
+pub(super) fn check_ports(host: &Host, probe: &Probe) -> Vec<CheckResult> {
     let role = host.role();
     let (mut failures, mut usable) = (Vec::new(), Vec::new());
     if probe.is_listen_address_missing {
@@ -283,7 +283,7 @@ pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<CheckResult> {
 }
 
 /// Checks the free space and free inodes for the data directory.
-fn disk(host: &Host, facts: &Facts) -> CheckResult {
+fn check_data_disk(host: &Host, facts: &Facts) -> CheckResult {
     let data_dir = host.data_dir.display();
     let Some(Disk { free_bytes: free, free_inodes: inodes }) = facts.data_disk else {
         return warn(format!("cannot determine the free space for {data_dir}"));
@@ -302,7 +302,7 @@ fn disk(host: &Host, facts: &Facts) -> CheckResult {
 }
 
 /// Fails if the deploy directory has too little space for the binaries. Otherwise reports nothing.
-fn deploy_disk(host: &Host, probe: &Probe) -> Vec<CheckResult> {
+fn check_deploy_disk(host: &Host, probe: &Probe) -> Vec<CheckResult> {
     let Some(disk) = probe.deploy_disk.filter(|disk| disk.free_bytes < DEPLOY_FAIL_BYTES) else {
         return Vec::new();
     };
@@ -316,7 +316,7 @@ fn deploy_disk(host: &Host, probe: &Probe) -> Vec<CheckResult> {
 /// them. A slow disk is slow in every group, whereas a busy machine with a fast disk is slow only
 /// in some.
 fn best_p99(times: &[f64]) -> f64 {
-    let p99 = |part: &[f64]| sorted(part)[(part.len() - 1) * 99 / 100];
+    let p99 = |samples: &[f64]| sorted(samples)[(samples.len() - 1) * 99 / 100];
     times.chunks(SYNCS / SAMPLES).map(p99).min_by(f64::total_cmp).unwrap_or_default()
 }
 
@@ -327,9 +327,9 @@ fn sorted(times: &[f64]) -> Vec<f64> {
 }
 
 /// Checks the data disk's fsync latency. Reports nothing if no disk was measured.
-fn sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
+fn check_sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
     // On these file systems fsync never reaches a disk, so its latency is meaningless. The
-    // `storage` check reports the problem.
+    // `check_storage` check reports the problem.
     if matches!(facts.volatile_data_dir, Some(Volatile::InMemory | Volatile::NeverSynced)) {
         return Vec::new();
     }
@@ -358,7 +358,7 @@ fn sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
 
 /// Runs the checks that compare hosts: two hosts that are the same machine, cloned machines, and
 /// clock skew.
-pub(super) fn across_hosts(hosts: &[(Arc<Host>, Inspection)]) -> Vec<Finding> {
+pub(super) fn check_across_hosts(hosts: &[(Arc<Host>, Inspection)]) -> Vec<Finding> {
     let mut findings = Vec::from_iter(shared_machine(hosts));
     findings.extend(cloned_machines(hosts));
     findings.extend(clock_skew(hosts));
@@ -447,7 +447,7 @@ mod tests {
     fn check(change: impl FnOnce(&mut Inspection), expect: &[(&str, Outcome, &str)]) {
         let mut inspection = healthy();
         change(&mut inspection);
-        let findings = super::host(&host(), &["x86_64".to_owned()], false, &inspection);
+        let findings = super::check_host(&host(), &["x86_64".to_owned()], false, &inspection);
         let not_passed: Vec<&Finding> =
             findings.iter().filter(|finding| finding.result != Outcome::Pass).collect();
         assert_eq!(not_passed.len(), expect.len(), "{not_passed:?}");
@@ -476,8 +476,8 @@ mod tests {
         check(|it| it.facts.data_disk = disk(9 << 30, 5), &[("disk", Fail, "5 inodes")]);
         check(|it| it.probe.nofile = 1024, &[("nofile", Warn, "1024")]);
         check(|it| it.probe.nofile = 256, &[("nofile", Fail, "256")]);
-        check(|it| it.probe.nofile_of_node = Some(1 << 20), &[]);
-        check(|it| it.probe.nofile_of_node = Some(4096), &[("nofile", Warn, "open only 4096")]);
+        check(|it| it.probe.node_nofile = Some(1 << 20), &[]);
+        check(|it| it.probe.node_nofile = Some(4096), &[("nofile", Warn, "open only 4096")]);
         check(
             |it| it.facts.supervisor.available_boot = Boot::None,
             &[("boot", Warn, "install cron")],
@@ -555,12 +555,13 @@ mod tests {
             hosts.iter().cloned().zip(known.map(probe)).collect()
         };
         let findings =
-            across_hosts(&probes([("b1", "aa", 0), ("b2", "aa", 20), ("b3", "bb", 900)]));
+            check_across_hosts(&probes([("b1", "aa", 0), ("b2", "aa", 20), ("b3", "bb", 900)]));
         assert_eq!(findings.len(), 2, "{findings:?}");
         assert!(findings[0].message.to_string().contains("same machine id as n1"));
         assert!(findings[1].message.to_string().contains("900 ms ahead of n1"));
 
-        let findings = across_hosts(&probes([("b1", "aa", 0), ("b2", "bb", 0), ("b2", "bb", 0)]));
+        let findings =
+            check_across_hosts(&probes([("b1", "aa", 0), ("b2", "bb", 0), ("b2", "bb", 0)]));
         assert_eq!(findings.len(), 1, "{findings:?}");
         assert_eq!((findings[0].node.as_str(), findings[0].result), ("n3", Outcome::Fail));
     }

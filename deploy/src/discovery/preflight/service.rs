@@ -22,7 +22,7 @@ pub async fn check_service(
     let inspection = inspect(member.clone()).await?;
     // Volatile storage is acceptable, because a gateway or monitor stores no cluster data.
     let allows_volatile = true;
-    let mut findings = evaluate::host(host, architectures, allows_volatile, &inspection);
+    let mut findings = evaluate::check_host(host, architectures, allows_volatile, &inspection);
     findings.retain(|finding| applies_to_service(finding.check, host, &inspection.facts));
     if let Some(monitor) = host.monitor() {
         findings.extend(check_packages(inventory, member, monitor).await?);
@@ -57,8 +57,9 @@ pub async fn ensure_ports_available(member: &Member) -> Result<()> {
     let ports = host.ports().into_iter().map(|(_, port)| port).collect();
     let probe =
         member.call("check the ports", RunProbe { listen: host.listen, ports, syncs: 0 }).await?;
-    let failed =
-        evaluate::ports(host, &probe).into_iter().filter(|(result, _)| *result == Outcome::Fail);
+    let failed = evaluate::check_ports(host, &probe)
+        .into_iter()
+        .filter(|(result, _)| *result == Outcome::Fail);
     let error = |(_, why)| {
         Error::new(Kind::Guard, format!("cannot start the {}", host.role())).because(why)
     };
@@ -86,7 +87,7 @@ async fn check_packages(
             is_found |=
                 member.call("look up an executable", FindProgram((*binary).to_owned())).await?;
         }
-        let (name, get_it) = (command.name, command.install_hint);
+        let (name, install_hint) = (command.name, command.install_hint);
         let if_missing = if is_needed { Outcome::Fail } else { Outcome::Warn };
         if is_found {
             report("packages", Outcome::Pass, format!("{name} is installed"));
@@ -94,7 +95,7 @@ async fn check_packages(
             report(
                 "packages",
                 if_missing,
-                format!("{name} is not installed on the host ({get_it})"),
+                format!("{name} is not installed on the host ({install_hint})"),
             );
         }
     }
@@ -146,9 +147,9 @@ async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Findi
     };
     let targets =
         addresses.iter().map(|address| connectivity::target(address.clone(), 1)).collect();
-    let tried = member.call("probe the ports of the other hosts", Connect(targets)).await?;
+    let probe_results = member.call("probe the ports of the other hosts", Connect(targets)).await?;
     let mut blocked = Vec::new();
-    for (address, connection) in addresses.into_iter().zip(tried.connections) {
+    for (address, connection) in addresses.into_iter().zip(probe_results.connections) {
         if connection == Connection::Blocked {
             blocked.push(address);
         }

@@ -30,20 +30,20 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// starting again.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let poll = cluster_state::poll(STOP_TIMEOUT);
-    let mut found = facts::read(member).await?;
-    while found.process.is_some() && poll.next_try().await {
-        found = facts::read(member).await?;
+    let mut host_facts = facts::read(member).await?;
+    while host_facts.process.is_some() && poll.next_try().await {
+        host_facts = facts::read(member).await?;
     }
-    let has_stopped_itself = found.process.is_none() && found.is_removed;
+    let has_stopped_itself = host_facts.process.is_none() && host_facts.is_removed;
     // The configuration number is needed only to write a new tombstone.
     let configuration =
         if has_stopped_itself { 0 } else { await_configuration_on_quorum(run, &plan.name).await? };
-    if found.process.is_some() {
+    if host_facts.process.is_some() {
         run.progress.step(&plan.name, "still running; stopping it now");
         stop_node(run, member).await?;
     }
-    let doing = "record the removal on the node's disk";
-    let has_tombstone = member.call(doing, Retire { id: plan.id, configuration }).await?;
+    let action = "record the removal on the node's disk";
+    let has_tombstone = member.call(action, Retire { id: plan.id, configuration }).await?;
     let text = match has_tombstone {
         true if has_stopped_itself => "stopped permanently",
         true => "stopped; a tombstone on its disk prevents it from starting again",
@@ -58,12 +58,12 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
 async fn await_configuration_on_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
     let poll = cluster_state::poll(STOP_TIMEOUT);
     loop {
-        let now = cluster_state::read(run.fleet).await;
-        let Some(newest) = now.configuration() else {
-            let doing = "determine which nodes know about the removal";
-            return Err(now.no_leader(doing));
+        let cluster = cluster_state::read(run.fleet).await;
+        let Some(newest) = cluster.configuration() else {
+            let action = "determine which nodes know about the removal";
+            return Err(cluster.no_leader(action));
         };
-        let unaware = unaware_voters(newest, now.statuses());
+        let unaware = unaware_voters(newest, cluster.statuses());
         let largest_minority = (newest.voters().count() - 1) / 2;
         if unaware.len() <= largest_minority {
             return Ok(newest.number);

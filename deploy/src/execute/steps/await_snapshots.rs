@@ -12,7 +12,7 @@ use crate::remote::fleet::Member;
 /// Waits until the node has no snapshot older than `store_version`.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> Result<()> {
     let name = &member.host.name;
-    let poll = cluster_state::poll(run.catch_up_within);
+    let poll = cluster_state::poll(run.catch_up_timeout);
     loop {
         run.fail_if_stopped(&Step::AwaitSnapshots { store_version }.describe(run.plan.role).title)?;
         let report = cluster_state::read_one(member.clone()).await?;
@@ -25,7 +25,7 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> R
         if !poll.next_try().await {
             return Err(Error::new(Kind::Unavailable, "the new snapshots are not complete")
                 .on(&**name)
-                .because(format!("after {:?}: {obstacle}", run.catch_up_within))
+                .because(format!("after {:?}: {obstacle}", run.catch_up_timeout))
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
     }

@@ -15,7 +15,7 @@ use crate::plan::HostPlan;
 use crate::poll::Poll;
 use crate::remote::fleet::Member;
 
-const DOING: &str = "send a backup with the new settings";
+const ACTION: &str = "send a backup with the new settings";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum time to wait for a test backup. The backup job has its own, shorter timeout, so this one
@@ -24,11 +24,11 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(48 * 3600);
 
 /// Writes the inventory's backup settings, or removes them from the host if the inventory has none.
 pub(crate) async fn write(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
-    write_with(run, member, None).await
+    write_settings(run, member, None).await
 }
 
 /// Writes the backup settings. If `test_id` is set, the host also sends a backup immediately.
-async fn write_with(run: &Run<'_>, member: &Member, test_id: Option<String>) -> Result<()> {
+async fn write_settings(run: &Run<'_>, member: &Member, test_id: Option<String>) -> Result<()> {
     let backup = run.inventory.backup.as_ref();
     let request = WriteBackupJob {
         settings: backup.map(|backup| backup_job::settings(backup, test_id)),
@@ -44,9 +44,9 @@ pub(crate) async fn send_test_backup(
     member: &Member,
     plan: &HostPlan,
 ) -> Result<()> {
-    let error = || member.session.error(Kind::Remote, DOING);
+    let error = || member.session.error(Kind::Remote, ACTION);
     let test_id = digest::random(6).map_err(|cause| error().because(cause))?;
-    write_with(run, member, Some(test_id.clone())).await?;
+    write_settings(run, member, Some(test_id.clone())).await?;
     run.progress.step(&plan.name, "sending a backup");
     let report = await_completion(run, member, &test_id).await?;
     if let Some(failure) = report.failure {
@@ -96,6 +96,6 @@ async fn await_completion(run: &Run<'_>, member: &Member, test_id: &str) -> Resu
         }
     }
     let error =
-        member.session.error(Kind::Remote, DOING).because("the backup job reported no result");
+        member.session.error(Kind::Remote, ACTION).because("the backup job reported no result");
     Err(error.hint(message!(Verb::Logs.on(&member.host.name), " shows the reason")))
 }

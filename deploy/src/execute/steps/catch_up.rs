@@ -9,7 +9,7 @@ use api::messages::{Verb, message};
 use crate::discovery::cluster_state::{self, NodeReport, NodeState, evaluate};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::execute::steps::exit::exited;
+use crate::execute::steps::exit::unexpected_exit_error;
 use crate::plan::{HostPlan, Step};
 
 /// Interval between progress lines when the output is not a terminal.
@@ -28,19 +28,19 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     // The highest chosen slot at the previous poll.
     let mut goal_slot = None;
     let mut stopped_at = None;
-    let mut unread_since = None;
-    let poll = cluster_state::poll(run.catch_up_within);
+    let mut unreachable_since = None;
+    let poll = cluster_state::poll(run.catch_up_timeout);
     loop {
         run.fail_if_stopped(&Step::CatchUp.describe(run.plan.role).title)?;
-        let now = cluster_state::read(run.fleet).await;
-        let chosen_slot = now.chosen_slot().unwrap_or(0);
-        let learner = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);
+        let cluster = cluster_state::read(run.fleet).await;
+        let chosen_slot = cluster.chosen_slot().unwrap_or(0);
+        let learner = cluster.hosts.iter().find(|(member, _)| member.host.id == plan.id);
         let obstacle = match learner {
             None => "the host is unreachable over ssh".to_owned(),
             Some((member, NodeReport::Stopped)) => {
                 // Do not fail immediately, because the host may restart the node after a crash.
                 if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_TIMEOUT {
-                    return Err(exited(member).await);
+                    return Err(unexpected_exit_error(member).await);
                 }
                 "the node is not running".to_owned()
             }
@@ -69,23 +69,24 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
             printed_at = Instant::now();
             run.progress.step(&plan.name, format!("catching up: {obstacle}"));
         }
-        let is_late = !poll.next_try().await;
+        let has_timed_out = !poll.next_try().await;
         if let Some(error) =
-            now.unreachable.iter().find(|it| it.host.as_deref() == Some(&plan.name))
+            cluster.unreachable.iter().find(|it| it.host.as_deref() == Some(&plan.name))
         {
-            if is_late
-                || unread_since.get_or_insert_with(Instant::now).elapsed() > UNREACHABLE_TIMEOUT
+            if has_timed_out
+                || unreachable_since.get_or_insert_with(Instant::now).elapsed()
+                    > UNREACHABLE_TIMEOUT
             {
                 return Err(error.clone());
             }
         } else {
-            unread_since = None;
+            unreachable_since = None;
         }
-        if is_late {
-            let within = run.catch_up_within;
+        if has_timed_out {
+            let timeout = run.catch_up_timeout;
             return Err(Error::new(Kind::Unavailable, "the new node has not caught up")
                 .on(&*plan.name)
-                .because(format!("after {within:?}: {obstacle}"))
+                .because(format!("after {timeout:?}: {obstacle}"))
                 .hint(message!(
                     Verb::Logs.on(&plan.name),
                     " shows the reason; use `--catch-up TIME` to wait longer"

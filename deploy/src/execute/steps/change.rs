@@ -20,16 +20,16 @@ use crate::remote::fleet::Member;
 /// leader's status after the change.
 async fn request_change(
     run: &Run<'_>,
-    doing: &str,
+    action: &str,
     is_done: impl Fn(&Configuration) -> bool,
     change: MemberChange,
 ) -> Result<NodeStatus> {
-    admin::change(run.fleet, run.healthy_within, doing, is_done, change).await
+    admin::change(run.fleet, run.health_timeout, action, is_done, change).await
 }
 
 pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    let doing = "add the node as a learner";
-    let identity = members_toml::identity(member).await?;
+    let action = "add the node as a learner";
+    let identity = members_toml::read_identity(member).await?;
     let host = &member.host;
     let node = Node {
         id: host.id,
@@ -52,7 +52,7 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
     let store_version_newest = identity.store_version_newest.filter(|newest| *newest > 1);
     let change = MemberChange::Add { node, in_place_of, store_version_newest };
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
-    let leader = request_change(run, doing, is_done, change).await?;
+    let leader = request_change(run, action, is_done, change).await?;
     // Fail if another command has added a member with the same id but a different disk.
     if let Some(leader) = run.fleet.member(leader.id) {
         let list = admin::members(leader).await?;
@@ -60,7 +60,7 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
         if added.is_some_and(|entry| entry.incarnation != identity.incarnation) {
             return Err(member
                 .session
-                .error(Kind::Guard, doing)
+                .error(Kind::Guard, action)
                 .because(format!(
                     "id {} already belongs to a member with a different disk",
                     plan.id

@@ -23,26 +23,28 @@ pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)
         || readings.iter().filter_map(|(member, report)| Some((member, report.status()?)));
     let ranked =
         statuses().filter_map(|(node, status)| Some((rank(node.host.id, status)?, node, status)));
-    let Some((_, guide_host, guide)) = ranked.max_by_key(|(rank, ..)| *rank) else { return Ok(()) };
-    let newest_configuration = guide.configuration.number;
+    let Some((_, contact_host, contact)) = ranked.max_by_key(|(rank, ..)| *rank) else {
+        return Ok(());
+    };
+    let newest_configuration = contact.configuration.number;
     let lost = statuses().filter(|(_, status)| is_lost(status, newest_configuration));
     let lost: Vec<&Member> = lost.map(|(member, _)| member).collect();
     if lost.is_empty() {
         return Ok(());
     }
-    let list = admin::members(guide_host).await?;
-    let Some(guide_entry) = list.members.iter().find(|member| member.id == guide.id) else {
+    let list = admin::members(contact_host).await?;
+    let Some(contact_entry) = list.members.iter().find(|member| member.id == contact.id) else {
         return Ok(());
     };
     for member in lost {
-        let text = match introduce(member, guide_entry, &guide_entry.peer).await? {
+        let text = match introduce(member, contact_entry, &contact_entry.peer).await? {
             Ok(()) => {
                 format!(
                     "could not reach any current member, so it was given the address of {}",
-                    guide_entry.name
+                    contact_entry.name
                 )
             }
-            Err(reason) => format!("rejected the address of {}: {reason}", guide_entry.name),
+            Err(reason) => format!("rejected the address of {}: {reason}", contact_entry.name),
         };
         run.progress.step(&member.host.name, text);
     }
@@ -70,22 +72,22 @@ pub(super) async fn announce_addresses(
     run: &Run<'_>,
     new_addresses: &BTreeMap<u32, String>,
 ) -> Result<()> {
-    let poll = cluster_state::poll(run.healthy_within);
-    let mut told_ids = BTreeSet::new();
+    let poll = cluster_state::poll(run.health_timeout);
+    let mut notified_ids = BTreeSet::new();
     loop {
         run.fail_if_stopped("send the new addresses to the nodes")?;
-        let now = cluster_state::read(run.fleet).await;
-        if now.leader().is_some() {
+        let cluster = cluster_state::read(run.fleet).await;
+        if cluster.leader().is_some() {
             return Ok(());
         }
-        for (member, report) in &now.hosts {
+        for (member, report) in &cluster.hosts {
             let Some(own_id) = report.status().map(|status| status.id) else { continue };
-            if !told_ids.insert(own_id) {
+            if !notified_ids.insert(own_id) {
                 continue;
             }
-            let its_members = admin::members(member).await?.members;
+            let known_members = admin::members(member).await?.members;
             for (id, address) in new_addresses.iter().filter(|(id, _)| **id != own_id) {
-                let Some(peer) = its_members.iter().find(|peer| peer.id == *id) else { continue };
+                let Some(peer) = known_members.iter().find(|peer| peer.id == *id) else { continue };
                 let text = match introduce(member, peer, address).await? {
                     Ok(()) => format!("now knows the new address of {}: {address}", peer.name),
                     Err(rejection) => {
@@ -96,8 +98,8 @@ pub(super) async fn announce_addresses(
             }
         }
         if !poll.next_try().await {
-            let doing = "the members cannot reach each other at their new addresses";
-            return Err(Error::new(Kind::Unavailable, doing)
+            let headline = "the members cannot reach each other at their new addresses";
+            return Err(Error::new(Kind::Unavailable, headline)
                 .because("the nodes have not elected a leader")
                 .hint("`paxosctl logs` shows the reason"));
         }

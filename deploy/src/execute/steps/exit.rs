@@ -12,25 +12,25 @@ use crate::remote::ssh::last_lines;
 const LAST_LINES: usize = 12;
 
 /// Returns the error for a node that cannot start, if its host knows the reason.
-pub(crate) async fn failed_start(member: &Member) -> Option<Error> {
-    let found = facts::read(member).await.ok()?;
-    let failure = StartFailure::of(&member.host, &found)?;
-    let doing = format!("the {} cannot start", member.host.role());
-    Some(failure.error(Kind::Remote, &doing, &member.host, &found))
+pub(crate) async fn start_failure_error(member: &Member) -> Option<Error> {
+    let host_facts = facts::read(member).await.ok()?;
+    let failure = StartFailure::of(&member.host, &host_facts)?;
+    let headline = format!("the {} cannot start", member.host.role());
+    Some(failure.error(Kind::Remote, &headline, &member.host, &host_facts))
 }
 
 /// Returns the error for a process that exited unexpectedly. It includes the reason if known, and
 /// the tail of the log otherwise.
-pub(crate) async fn exited(member: &Member) -> Error {
-    if let Some(error) = failed_start(member).await {
+pub(crate) async fn unexpected_exit_error(member: &Member) -> Error {
+    if let Some(error) = start_failure_error(member).await {
         return error;
     }
     let request = ReadLogs { lines: LAST_LINES, ..ReadLogs::default() };
-    let log_end = member.session.collect("read the end of the log", request).await;
-    let log_end = last_lines(&log_end.unwrap_or_default(), 2 * LAST_LINES);
+    let log_tail = member.session.collect("read the end of the log", request).await;
+    let log_tail = last_lines(&log_tail.unwrap_or_default(), 2 * LAST_LINES);
     let role = member.host.role();
     Error::new(Kind::Remote, format!("the {role} stopped unexpectedly"))
         .on(&*member.host.name)
-        .because(format!("the {role} exited; last lines of its log:\n{log_end}"))
+        .because(format!("the {role} exited; last lines of its log:\n{log_tail}"))
         .hint(message!(Verb::Logs.on(&member.host.name), " shows the full log"))
 }

@@ -19,16 +19,16 @@ pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> R
     let name = release.name();
     run.progress.step(&plan.name, format!("copy {name} ({} KiB)", release.bytes >> 10));
     let on_sent = run.progress.transfer(&plan.name, "copy");
-    let doing = format!("copy and run release {name}");
+    let action = format!("copy and run release {name}");
     member
         .session
-        .upload(&doing, &release.path, PutTarget::Release, &release.digest, &on_sent)
+        .upload(&action, &release.path, PutTarget::Release, &release.digest, &on_sent)
         .await
 }
 
 /// Records the planned change in each host's history before it takes effect. This does not count as
 /// a completed step because it changes no node.
-pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+pub(crate) async fn record_history(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let author = Author { who: audit::operator().into(), when: rfc3339(SystemTime::now()).into() };
     let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
     let write = async |member: Member| {
@@ -64,8 +64,8 @@ async fn write_settings(member: &Member, plan: &HostPlan) -> Result<()> {
 
 pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool) -> Result<()> {
     let (_, text) = config::split_node_toml(&plan.node_toml);
-    let doing = if reloads { "reload the settings" } else { "write the access settings" };
-    member.call(doing, WriteAccess { text: text.to_owned(), reloads }).await
+    let action = if reloads { "reload the settings" } else { "write the access settings" };
+    member.call(action, WriteAccess { text: text.to_owned(), reloads }).await
 }
 
 pub(crate) async fn set_up_supervisor(

@@ -24,7 +24,7 @@ pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
             .call("read members.toml", ReadFile(TextFile::Members))
             .await?
             .unwrap_or_default();
-        Ok((identity(&member).await?, text))
+        Ok((read_identity(&member).await?, text))
     };
     let (mut identities, mut existing_lists) = (BTreeMap::new(), Vec::new());
     for (member, (identity, text)) in
@@ -60,7 +60,7 @@ pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
     run.on_each(hosts, write).await
 }
 
-pub(super) async fn identity(member: &Member) -> Result<Identity> {
+pub(super) async fn read_identity(member: &Member) -> Result<Identity> {
     member
         .run_node_command(
             "read the node's identity",
@@ -70,13 +70,14 @@ pub(super) async fn identity(member: &Member) -> Result<Identity> {
         .await
 }
 
-/// Builds the initial member list. `written` holds the name and list of each host that already has
-/// one. Those lists are compared but never reused, because a host may have forged its list.
+/// Builds the initial member list. `existing_lists` holds the name and list of each host that
+/// already has one. Those lists are compared but never reused, because a host may have forged its
+/// list.
 fn initial_member_list(
     inventory: &hosts::Inventory,
     cluster_uuid: &str,
     identities: &BTreeMap<u32, Identity>,
-    written: &[(String, String)],
+    existing_lists: &[(String, String)],
 ) -> Result<String> {
     let rejection = |name: &str, cause: &str| {
         Error::new(Kind::Guard, "cannot write the initial member list").on(name).because(cause).hint(
@@ -100,7 +101,7 @@ fn initial_member_list(
         Error::new(Kind::Remote, "a host sent an invalid identity").because(problems)
     })?;
     let differs = |list: &str| config::Members::parse(list, FILE).ok().as_ref() != Some(&members);
-    match written.iter().find(|(_, list)| differs(list)) {
+    match existing_lists.iter().find(|(_, list)| differs(list)) {
         Some((name, _)) => Err(rejection(
             name,
             "members.toml on this host does not match the inventory and the nodes' disks",

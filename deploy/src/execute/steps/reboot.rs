@@ -13,7 +13,7 @@ use paxos_host::protocol::{Holder, Machine, ReadStatus, Reboot, StatusResponse, 
 use crate::discovery::{facts, machine};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::execute::steps::exit::exited;
+use crate::execute::steps::exit::unexpected_exit_error;
 use crate::execute::steps::wait_healthy;
 use crate::plan::{HostPlan, Step};
 use crate::poll::Poll;
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One of the hosts on the machine, with its state before the reboot.
-struct Rebooted<'a> {
+struct RebootingHost<'a> {
     member: &'a Member,
     machine: Machine,
     holder: Holder,
@@ -46,11 +46,11 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
         let holder = lock::inspect(member).await?.unwrap_or_default().holder;
         let machine = facts::read(member).await?.machine;
         let is_first = rebooted.is_empty();
-        rebooted.push(Rebooted { member, machine, holder, receives_request: is_first });
+        rebooted.push(RebootingHost { member, machine, holder, receives_request: is_first });
     }
     let ids = BTreeSet::from_iter(hosts.iter().map(|host| host.id));
     let reboot_and_wait = async {
-        for Rebooted { member, .. } in &rebooted {
+        for RebootingHost { member, .. } in &rebooted {
             crate::execute::scrub::before_stop(run, member).await?;
         }
         run.check_quorum(&ids).await?;
@@ -69,18 +69,19 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
 /// Sends the reboot request to the first host. While a host is down, a `SuspendedSession` blocks
 /// other requests to that host. Returns once all hosts on the machine have booted and `paxosctl`
 /// has reacquired their operator locks.
-async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result<()> {
-    let mut absences = join_all(hosts.iter().map(|host| host.member.session.suspend())).await;
+async fn reboot(run: &Run<'_>, hosts: &[RebootingHost<'_>], began: Instant) -> Result<()> {
+    let mut suspended_sessions =
+        join_all(hosts.iter().map(|host| host.member.session.suspend())).await;
     run.progress.step(&hosts[0].member.host.name, "rebooting");
-    let request = Reboot { seconds: run.boots_within.min(SHUTDOWN_TIMEOUT).as_secs() };
-    match absences[0].call("reboot the host", request).await {
+    let request = Reboot { seconds: run.boot_timeout.min(SHUTDOWN_TIMEOUT).as_secs() };
+    match suspended_sessions[0].call("reboot the host", request).await {
         Err(error) if error.kind != Kind::Ssh => return Err(error),
         // The reboot closes the connection, so an ssh error is expected.
         _ => {}
     }
     let waits = hosts
         .iter()
-        .zip(absences)
+        .zip(suspended_sessions)
         .map(|(host, suspended_session)| await_boot(run, host, suspended_session, began));
     Error::merge(join_all(waits).await.into_iter().filter_map(Result::err).collect())
 }
@@ -88,7 +89,7 @@ async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result
 /// Retries the ssh login until the host has booted, then switches the run to the new connection.
 async fn await_boot(
     run: &Run<'_>,
-    host: &Rebooted<'_>,
+    host: &RebootingHost<'_>,
     suspended_session: SuspendedSession<'_>,
     began: Instant,
 ) -> Result<()> {
@@ -111,12 +112,12 @@ async fn await_boot(
                     .because("the connection was lost, but the node is still running")
                     .hint("check the host and the network, then run the command again"));
             }
-            Err(error) => error.causes.first().map_or(error.doing.clone(), ToString::to_string),
+            Err(error) => error.causes.first().map_or(error.headline.clone(), ToString::to_string),
         };
-        if began.elapsed() > run.boots_within {
-            let doing =
-                format!("the host did not come back within {:?} of the reboot", run.boots_within);
-            return Err(Error::new(Kind::Ssh, doing).on(&**name).because(cause).hint(
+        if began.elapsed() > run.boot_timeout {
+            let headline =
+                format!("the host did not come back within {:?} of the reboot", run.boot_timeout);
+            return Err(Error::new(Kind::Ssh, headline).on(&**name).because(cause).hint(
                 "check its console. Once it boots, it starts its node automatically. For slow \
                  hosts, increase `--boot-within`",
             ));
@@ -134,7 +135,7 @@ enum LoginOutcome {
 /// Reconnects and checks whether the host has booted. An error means that the host is not back
 /// online yet.
 async fn log_in(
-    host: &Rebooted<'_>,
+    host: &RebootingHost<'_>,
     suspended_session: &SuspendedSession<'_>,
 ) -> Result<LoginOutcome> {
     let member =
@@ -142,10 +143,10 @@ async fn log_in(
     // While the host is still handling the reboot request, the old connection holds the lock, so
     // this call fails.
     member.call("reacquire the operator lock", TakeLock(host.holder.clone())).await?;
-    let found = facts::read(&member).await?;
-    if machine::has_booted(&host.machine, &found.machine) {
+    let host_facts = facts::read(&member).await?;
+    if machine::has_booted(&host.machine, &host_facts.machine) {
         Ok(LoginOutcome::Booted(Box::new(member)))
-    } else if host.receives_request && found.process.is_some() {
+    } else if host.receives_request && host_facts.process.is_some() {
         Ok(LoginOutcome::RequestLost)
     } else {
         Err(Error::new(Kind::Remote, "the host is responding but has not rebooted yet"))
@@ -154,12 +155,12 @@ async fn log_in(
 
 /// Waits until the booted host has started its node, which may happen after sshd starts.
 async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
-    let poll = Poll::until(began + run.boots_within, POLL_INTERVAL);
+    let poll = Poll::until(began + run.boot_timeout, POLL_INTERVAL);
     while member.call("read the node's status", ReadStatus).await? == StatusResponse::Stopped {
         run.fail_if_stopped("wait until the host has started its node")?;
         if !poll.next_try().await {
-            let doing = "the host booted but did not start its node".to_owned();
-            return Err(Error { doing, ..exited(member).await });
+            let headline = "the host booted but did not start its node".to_owned();
+            return Err(Error { headline, ..unexpected_exit_error(member).await });
         }
     }
     Ok(())
@@ -169,8 +170,8 @@ async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()
 fn with_remaining_hosts(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error {
     let mut reboots = run.plan.schedule();
     reboots.retain(|it| matches!(it.step, Step::Reboot { .. }));
-    let left = reboots.iter().flat_map(|it| &it.hosts).skip_while(|host| host.id != failed.id);
-    let names = Vec::from_iter(left.map(|host| &*host.name)).join(",");
+    let remaining = reboots.iter().flat_map(|it| &it.hosts).skip_while(|host| host.id != failed.id);
+    let names = Vec::from_iter(remaining.map(|host| &*host.name)).join(",");
     error.and_hint(format!(
         "`paxosctl restart --reboot -n {names}` reboots only the remaining hosts"
     ))

@@ -50,10 +50,10 @@ pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> 
     let (failed_deployment, restart_error) =
         match restart_unconfirmed_and_wait(run, member, plan).await {
             Ok(()) => {
-                let still_open = |error: Error| {
+                let note_unconfirmed = |error: Error| {
                     error.because(wait_healthy::describe_unconfirmed_deployment(run, plan))
                 };
-                (confirm(member, unconfirmed).await.map_err(still_open)?, None)
+                (confirm(member, unconfirmed).await.map_err(note_unconfirmed)?, None)
             }
             Err(FailedRestart { node, error }) => {
                 let (failed_deployment, error) =
@@ -112,7 +112,7 @@ async fn restart_unconfirmed_and_wait(
     if let Err(error) = start_stop::start(run, member, plan).await {
         return Err(FailedRestart { node: RestartedState::after(&error), error });
     }
-    let deadline = Instant::now() + run.healthy_within;
+    let deadline = Instant::now() + run.health_timeout;
     let (statuses, cluster_error) = match wait_healthy::wait_for_all(run, MIN_HEALTHY_TIME).await {
         Ok(statuses) => (statuses, None),
         Err(error) => {
@@ -128,13 +128,13 @@ async fn restart_unconfirmed_and_wait(
     };
     // Roll back only if the node was below its memory limit before the restart. Otherwise a cluster
     // whose memory is full could never be upgraded.
-    if let Some(own) = statuses.iter().find(|status| status.id == plan.id)
-        && own.is_memory_full()
+    if let Some(node_status) = statuses.iter().find(|status| status.id == plan.id)
+        && node_status.is_memory_full()
         && !was_at_memory_limit
     {
         return Err(FailedRestart {
             node: RestartedState::NotHealthy,
-            error: memory_limit_error(plan, own),
+            error: memory_limit_error(plan, node_status),
         });
     }
     match cluster_error {
@@ -236,10 +236,10 @@ pub(crate) async fn confirm_deployment(
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
     let state = cluster_state::read(run.fleet).await;
     let nodes_at_memory_limit = || state.statuses().filter(|status| status.is_memory_full());
-    if let Some(own) = nodes_at_memory_limit().find(|status| status.id == plan.id)
+    if let Some(node_status) = nodes_at_memory_limit().find(|status| status.id == plan.id)
         && nodes_at_memory_limit().all(|status| is_unconfirmed(status.id))
     {
-        let error = memory_limit_error(plan, own);
+        let error = memory_limit_error(plan, node_status);
         return Err(match undo(member, unconfirmed).await? {
             Some(failed) => report_failed_deployment(run, plan, &failed).and(error),
             None => error,

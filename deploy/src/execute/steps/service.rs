@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use api::messages::{Verb, message};
 use paxos_host::protocol::{TextFile, WriteAlertSecrets};
 
-use super::exit::exited;
+use super::exit::unexpected_exit_error;
 use crate::discovery::alerts::{self, WantedSecrets};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
@@ -23,7 +23,7 @@ pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Resul
         run.progress
             .step(&member.host.name, format!("will listen on the Unix socket {}", path.display()));
     }
-    let mark = role::settings::mark(run.inventory, &member.host);
+    let mark = role::settings::owner_marker(run.inventory, &member.host);
     member.write_file(TextFile::Companion, Some(mark)).await
 }
 
@@ -53,7 +53,7 @@ pub(super) async fn wait(
     loop {
         run.fail_if_stopped(&format!("wait until the {role} is healthy"))?;
         let problem = match report::read_through_ssh(member).await? {
-            Report::Stopped => return Err(exited(member).await),
+            Report::Stopped => return Err(unexpected_exit_error(member).await),
             Report::Unresponsive => Some("it is not responding".to_owned()),
             Report::Running(status) if status.is_prometheus_missing() => {
                 return Err(failed().because("Prometheus is not installed on its host").hint(

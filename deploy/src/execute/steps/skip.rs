@@ -38,7 +38,7 @@ pub(crate) async fn check(
         let name = sanitize_word(&member.name);
         if !run.is_participant(member.id) && !unchecked.contains(&name) {
             let why = "it is a member, but its data is not on any host in the inventory";
-            return Err(with_start_hint(crashes::unknown(&name, why)));
+            return Err(with_start_hint(crashes::unknown_stage_error(&name, why)));
         }
     }
     Ok(())

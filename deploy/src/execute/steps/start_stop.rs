@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use paxos_host::protocol::{Hold, STOP_TIMEOUT, Start, Started, Stop, Stopped};
 
-use super::exit::failed_start;
+use super::exit::start_failure_error;
 use crate::discovery::facts;
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
@@ -22,10 +22,10 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
         unconfirmed: plan.new_unconfirmed_deployment(),
         confirm_seconds: run.confirm_timeout_seconds(),
     };
-    let doing = format!("{} the {}", if restarts { "restart" } else { "start" }, run.plan.role);
-    let Started { pid, is_new } = match member.call(&doing, request).await {
+    let action = format!("{} the {}", if restarts { "restart" } else { "start" }, run.plan.role);
+    let Started { pid, is_new } = match member.call(&action, request).await {
         Err(error) if error.kind == Kind::Remote => {
-            return Err(failed_start(member).await.unwrap_or(error));
+            return Err(start_failure_error(member).await.unwrap_or(error));
         }
         started => started?,
     };
@@ -34,17 +34,17 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
 }
 
 pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
-    let helping_quorum = hosts.iter().filter(|host| !host.is_isolated);
-    run.check_quorum(&helping_quorum.map(|host| host.id).collect()).await?;
+    let reachable_hosts = hosts.iter().filter(|host| !host.is_isolated);
+    run.check_quorum(&reachable_hosts.map(|host| host.id).collect()).await?;
     run.on_each(hosts, async |run, member, _| stop_node(run, member).await).await
 }
 
 /// Stops the node's process without a quorum check, and reports the outcome.
 pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
-    let doing = format!("stop the {}", run.plan.role);
+    let action = format!("stop the {}", run.plan.role);
     let Stopped { was_running, was_killed, is_recorded } = match run.plan.goal {
-        Goal::Held => member.call(&doing, Hold).await?,
-        _ => member.call(&doing, Stop).await?,
+        Goal::Held => member.call(&action, Hold).await?,
+        _ => member.call(&action, Stop).await?,
     };
     let outcome = match (was_running, was_killed) {
         (_, true) => &format!("killed because it did not stop within {} s", STOP_TIMEOUT.as_secs()),
@@ -63,8 +63,8 @@ pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
 /// Stops the node that ran on this host before the host was given a new id. That node may still be
 /// a voter, so the quorum is checked first.
 pub(crate) async fn stop_previous(run: &Run<'_>, member: &Member, pid: u32) -> Result<()> {
-    let found = facts::read(member).await?;
-    if let Some(process) = found.process.as_ref().filter(|process| process.pid != pid) {
+    let host_facts = facts::read(member).await?;
+    if let Some(process) = host_facts.process.as_ref().filter(|process| process.pid != pid) {
         return Err(Error::new(Kind::Outdated, "cannot stop the previous node")
             .on(&*member.host.name)
             .because(format!(
@@ -76,7 +76,7 @@ pub(crate) async fn stop_previous(run: &Run<'_>, member: &Member, pid: u32) -> R
     // If the node is not responding, its id is unknown. Assume that it is the member this change
     // removes.
     let leaving = run.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
-    let previous = found.status.map(|status| status.id).or(leaving.map(|member| member.id));
+    let previous = host_facts.status.map(|status| status.id).or(leaving.map(|member| member.id));
     run.check_quorum(&BTreeSet::from([previous.unwrap_or(0)])).await?;
     stop_node(run, member).await
 }

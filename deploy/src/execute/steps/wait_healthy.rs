@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::status::NodeStatus;
 
-use super::exit::exited;
+use super::exit::unexpected_exit_error;
 use crate::discovery::cluster_state::{self, NodeReport, NodeState, evaluate};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
@@ -44,17 +44,17 @@ pub(crate) fn describe_unconfirmed_deployment(run: &Run<'_>, plan: &HostPlan) ->
 }
 
 pub(crate) async fn wait_for_all(run: &Run<'_>, steady_for: Duration) -> Result<Vec<NodeStatus>> {
-    wait(run, Instant::now() + run.healthy_within, steady_for, |host| run.is_participant(host.id))
+    wait(run, Instant::now() + run.health_timeout, steady_for, |host| run.is_participant(host.id))
         .await
 }
 
-/// Waits until the nodes on the hosts selected by `which` have been healthy for `steady_for`, and
+/// Waits until the nodes on the hosts selected by `filter` have been healthy for `steady_for`, and
 /// returns their statuses. Ignores all other nodes.
 pub(crate) async fn wait(
     run: &Run<'_>,
     deadline: Instant,
     steady_for: Duration,
-    which: impl Fn(&hosts::Host) -> bool,
+    filter: impl Fn(&hosts::Host) -> bool,
 ) -> Result<Vec<NodeStatus>> {
     if let Some(member) = run.fleet.service() {
         return super::service::wait(run, member, deadline, steady_for).await.map(|()| Vec::new());
@@ -64,10 +64,10 @@ pub(crate) async fn wait(
     let mut healthy_since = None;
     let mut last_printed = String::new();
     let mut printed_at = Instant::now();
-    let mut helped_lost_at = Instant::now();
+    let mut last_reconnect_at = Instant::now();
     loop {
         run.fail_if_stopped(&Step::WaitHealthy.describe(run.plan.role).title)?;
-        let readings = read(run, &which).await?;
+        let readings = read(run, &filter).await?;
         let statuses = || readings.iter().filter_map(|(_, report)| report.status());
         let unmet = unmet_conditions(&readings, goal_slot.unwrap_or(0)).join("; ");
         // The first poll has no target slot, so it cannot show that a node has caught up.
@@ -80,18 +80,18 @@ pub(crate) async fn wait(
             }
             return Ok(statuses().cloned().collect());
         }
-        // `highest_known_slot` includes what other nodes report, so lag is visible even if `which`
+        // `highest_known_slot` includes what other nodes report, so lag is visible even if `filter`
         // selects only one node.
         goal_slot = statuses().map(|it| it.chosen_slot.max(it.highest_known_slot)).max();
         if !unmet.is_empty() {
             if Instant::now() > deadline {
-                let within = run.healthy_within;
+                let timeout = run.health_timeout;
                 return Err(Error::new(Kind::Unavailable, "the cluster is not healthy")
-                    .because(format!("after {within:?}: {unmet}"))
+                    .because(format!("after {timeout:?}: {unmet}"))
                     .hint("`paxosctl status` and `paxosctl logs` show the reason"));
             }
-            if helped_lost_at.elapsed() > RECONNECT_INTERVAL {
-                helped_lost_at = Instant::now();
+            if last_reconnect_at.elapsed() > RECONNECT_INTERVAL {
+                last_reconnect_at = Instant::now();
                 connect_members::connect_lost(run, &readings).await?;
             }
             if unmet != last_printed && printed_at.elapsed() > PROGRESS_INTERVAL {
@@ -109,18 +109,18 @@ pub(crate) async fn wait(
     }
 }
 
-/// Polls the nodes selected by `which`. Fails if one of them cannot be queried or has exited.
+/// Polls the nodes selected by `filter`. Fails if one of them cannot be queried or has exited.
 async fn read(
     run: &Run<'_>,
-    which: impl Fn(&hosts::Host) -> bool,
+    filter: impl Fn(&hosts::Host) -> bool,
 ) -> Result<Vec<(Member, NodeReport)>> {
-    let now = cluster_state::read_some(run.fleet, which).await;
-    let mut errors = now.unreachable;
-    for (member, _) in now.hosts.iter().filter(|(_, report)| *report == NodeReport::Stopped) {
-        errors.push(exited(member).await);
+    let cluster = cluster_state::read_some(run.fleet, filter).await;
+    let mut errors = cluster.unreachable;
+    for (member, _) in cluster.hosts.iter().filter(|(_, report)| *report == NodeReport::Stopped) {
+        errors.push(unexpected_exit_error(member).await);
     }
     Error::merge(errors)?;
-    Ok(now.hosts)
+    Ok(cluster.hosts)
 }
 
 /// Returns the reasons why the cluster is not healthy yet. `goal` is the log slot that each node

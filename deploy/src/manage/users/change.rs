@@ -96,13 +96,13 @@ impl Change {
 /// Describes the change as a verb phrase, which can follow "cannot".
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let doing = match self.edit {
+        let action = match self.edit {
             Edit::Add { .. } => "add",
             Edit::SetRules { .. } => "replace the rules of",
             Edit::AddPassword { .. } => "add a second password for",
             Edit::DropOldPassword => "remove the old password of",
             Edit::Remove => "remove",
         };
-        write!(f, "{doing} user {}", self.name)
+        write!(f, "{action} user {}", self.name)
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::format::counted;
+use api::format::pluralize;
 use api::users::User;
 use futures_util::future::join_all;
 
@@ -107,7 +107,7 @@ impl Connections {
             _ => return None,
         };
         let effect = if count > 0 {
-            let connections = counted(count as usize, "connection");
+            let connections = pluralize(count as usize, "connection");
             format!(
                 "closes {connections} authenticated with {credential}, and locks those clients out"
             )

@@ -6,7 +6,7 @@ use api::start_error::Reason;
 use api::status::{NodeStatus, stale_members};
 use hosts::Host;
 
-use super::{MembershipPlanner, replacement};
+use super::{MembershipPlanner, plan_replacement};
 use crate::discovery::cluster_state::NodeState;
 use crate::discovery::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
 use crate::discovery::start_failure::StartFailure;
@@ -38,8 +38,9 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
             && !stale_members(statuses(facts)).contains(&status.id)
             && status.scrub.is_none_or(|it| it.corrupt_count == 0)
     };
-    let is_healthy = facts.get(&host.id).is_some_and(|found| {
-        found.identity().is_some() && found.status.as_ref().is_some_and(works_with_intact_data)
+    let is_healthy = facts.get(&host.id).is_some_and(|host_facts| {
+        host_facts.identity().is_some()
+            && host_facts.status.as_ref().is_some_and(works_with_intact_data)
     });
     Ok(if is_healthy { host.id } else { free_id(desired.inventory, facts) })
 }
@@ -58,26 +59,28 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
         return Ok(plan);
     };
     let is_formatted_for_new_id =
-        |found: &&Facts| found.identity().is_some_and(|identity| identity.id == host.id);
-    let Some(found) = facts.get(&host.id).filter(|found| !is_formatted_for_new_id(found)) else {
-        return replacement(&planner, name, name);
+        |host_facts: &&Facts| host_facts.identity().is_some_and(|identity| identity.id == host.id);
+    let Some(host_facts) =
+        facts.get(&host.id).filter(|host_facts| !is_formatted_for_new_id(host_facts))
+    else {
+        return plan_replacement(&planner, name, name);
     };
     replaced_data::ensure_accessible(&format!("cannot rebuild {name}"), &[host], facts)?;
-    ensure_no_foreign_data(&planner, host, found, previous)?;
+    ensure_no_foreign_data(&planner, host, host_facts, previous)?;
     ensure_quorum_without(&planner, name, previous)?;
     let mut after_set_aside = facts.clone();
-    after_set_aside.insert(host.id, without_node(found));
+    after_set_aside.insert(host.id, without_node(host_facts));
     let mut plan =
-        replacement(&MembershipPlanner { facts: &after_set_aside, ..planner }, name, name)?;
+        plan_replacement(&MembershipPlanner { facts: &after_set_aside, ..planner }, name, name)?;
     let new_node =
         plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan contains the new node");
     new_node
         .steps
-        .extend(found.process.as_ref().map(|process| Step::StopPrevious { pid: process.pid }));
+        .extend(host_facts.process.as_ref().map(|process| Step::StopPrevious { pid: process.pid }));
     // Set files aside only if they belong to the old node. Any files in a newly configured data_dir
     // belong to another application, and `format` rejects them.
     new_node.steps.extend(
-        (found.has_data_dir_of(host) || found.identity().is_some())
+        (host_facts.has_data_dir_of(host) || host_facts.identity().is_some())
             .then_some(Step::SetAsidePrevious),
     );
     Ok(plan)
@@ -112,24 +115,24 @@ fn previous_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
 fn ensure_no_foreign_data(
     planner: &MembershipPlanner<'_>,
     host: &Host,
-    found: &Facts,
+    host_facts: &Facts,
     previous: u32,
 ) -> Result<()> {
     let uuid = &planner.leader.cluster_uuid;
     let setting_differs =
-        |key, expected: &str| found.values.setting(key).is_some_and(|value| value != expected);
+        |key, expected: &str| host_facts.values.setting(key).is_some_and(|value| value != expected);
     let is_foreign = setting_differs("cluster_uuid", uuid)
         || setting_differs("name", &host.name)
-        || found.start_error_reason() == Some(Reason::Foreign)
-        || found.identity().is_some_and(|it| it.id != previous || it.cluster_uuid != *uuid);
-    let (cause, hint) = match &found.data {
+        || host_facts.start_error_reason() == Some(Reason::Foreign)
+        || host_facts.identity().is_some_and(|it| it.id != previous || it.cluster_uuid != *uuid);
+    let (cause, hint) = match &host_facts.data {
         _ if is_foreign => ("the directories on this host belong to another node", OTHER_DIR_HINT),
         Data::Unavailable { why } => (why.as_str(), TRY_LATER_HINT),
         _ => return Ok(()),
     };
     let error = planner.error(Kind::Guard, &host.name, cause);
-    Err(match StartFailure::of(host, found) {
-        Some(failure) => error.because(failure.cause(host)).hint(failure.repair(host, found)),
+    Err(match StartFailure::of(host, host_facts) {
+        Some(failure) => error.because(failure.cause(host)).hint(failure.repair(host, host_facts)),
         None => error.hint(hint),
     })
 }
@@ -153,8 +156,8 @@ fn ensure_quorum_without(planner: &MembershipPlanner<'_>, name: &str, previous: 
 }
 
 /// Predicts the host's state after [`Step::SetAsidePrevious`] has moved the old node's files aside.
-fn without_node(found: &Facts) -> Facts {
-    let mut files = found.files.clone();
+fn without_node(host_facts: &Facts) -> Facts {
+    let mut files = host_facts.files.clone();
     files.retain(|name, _| ![SETTINGS, layout::ACCESS, layout::MEMBERS].contains(&name.as_str()));
     Facts {
         files,
@@ -163,6 +166,6 @@ fn without_node(found: &Facts) -> Facts {
         status: None,
         data: Data::Blank,
         start_error: None,
-        ..found.clone()
+        ..host_facts.clone()
     }
 }

@@ -15,7 +15,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use super::configuration::{DEFAULTS, Options};
 use super::destination::Destination;
 use super::login::{Connection, private_dir, temp_file_error};
-use super::login_errors::changed_key;
+use super::login_errors::changed_key_error;
 use crate::error::{Error, LoginFailure, Result};
 
 /// Maximum number of hops to a host. This guards against loops in the ssh configuration.
@@ -114,7 +114,7 @@ pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
     let presented = scan(destination).await?;
     let mut keys = Vec::new();
     for (index, line) in presented.iter().enumerate() {
-        let recorded = recorded(&hops, inventory_file, line)?;
+        let recorded = recorded_lines(&hops, inventory_file, line)?;
         let mut found = HostKey::new(line.clone(), &recorded, inventory_file);
         if found.state == State::Changed {
             // The scan fetches only one key. The host may also have a recorded key of another type,
@@ -125,7 +125,7 @@ pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
                 let candidate = format!("{} {} {kind} {key}", marker(&old.line), address(line));
                 let mut lines = presented.clone();
                 lines[index] = candidate.trim_start().to_owned();
-                if accepts(destination, &lines).await? {
+                if login_succeeds_with(destination, &lines).await? {
                     found = HostKey::new(lines.swap_remove(index), &recorded, inventory_file);
                     break;
                 }
@@ -153,7 +153,7 @@ pub(super) async fn record_new(destination: &Destination) -> Result<()> {
             State::Changed | State::Revoked => {
                 let host = address(&line);
                 return Err(
-                    changed_key(destination).because(format!("the affected host is {host}"))
+                    changed_key_error(destination).because(format!("the affected host is {host}"))
                 );
             }
         }
@@ -183,7 +183,7 @@ async fn scan(destination: &Destination) -> Result<Vec<String>> {
 }
 
 /// Returns whether the login succeeds with a known_hosts file that contains only these `lines`.
-async fn accepts(destination: &Destination, lines: &[String]) -> Result<bool> {
+async fn login_succeeds_with(destination: &Destination, lines: &[String]) -> Result<bool> {
     let directory = private_dir()?;
     let file = directory.path().join("known_hosts");
     fs::write(&file, lines.join("\n") + "\n").map_err(temp_file_error)?;
@@ -219,7 +219,11 @@ async fn hops(destination: &Destination) -> Result<Vec<Options>> {
 
 /// Returns the existing known_hosts lines for the host that presented the key in `line`. Returns an
 /// error if some keys cannot be read, because a changed key would then look like a new one.
-fn recorded(hops: &[Options], inventory_file: &Path, line: &str) -> Result<Vec<KnownHostsLine>> {
+fn recorded_lines(
+    hops: &[Options],
+    inventory_file: &Path,
+    line: &str,
+) -> Result<Vec<KnownHostsLine>> {
     let name = address(line);
     let cannot_tell =
         || Error::usage(format!("cannot determine whether the ssh key of {name} has changed"));

@@ -183,10 +183,10 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     /// Writes `bytes` to the shell. A failed write is not treated as an error, because the host's
     /// response explains the failure better.
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
-        let within =
+        let time_limit =
             RESPONSE_TIMEOUT + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
-        let sent = timeout(within, self.to.write_all(bytes)).await;
-        sent.map(drop).map_err(|_| self.timeout_error(within))
+        let sent = timeout(time_limit, self.to.write_all(bytes)).await;
+        sent.map(drop).map_err(|_| self.timeout_error(time_limit))
     }
 
     /// Returns the next output line that carries our random marker, with the marker stripped, or
@@ -217,9 +217,10 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         Error::new(kind, "cannot start paxos-host on the host").on(&*self.destination.name)
     }
 
-    fn timeout_error(&self, within: Duration) -> Error {
-        let error =
-            self.error(Kind::Ssh).because(format!("the host did not respond within {within:?}"));
+    fn timeout_error(&self, time_limit: Duration) -> Error {
+        let error = self
+            .error(Kind::Ssh)
+            .because(format!("the host did not respond within {time_limit:?}"));
         error.hint(match self.has_responded {
             true => "check the host and the network, then run the command again",
             false => {

@@ -25,8 +25,8 @@ pub(super) fn cannot_run(destination: &Destination, cause: &io::Error) -> Error 
 
 pub(super) fn connect_error(destination: &Destination, failure: LoginFailure) -> Error {
     let port = destination.ssh.port.map(|port| format!(" port {port}")).unwrap_or_default();
-    let doing = format!("cannot connect to {}{port}", destination.login());
-    Error { login: Some(failure), ..Error::new(Kind::Ssh, doing).on(&*destination.name) }
+    let headline = format!("cannot connect to {}{port}", destination.login());
+    Error { login: Some(failure), ..Error::new(Kind::Ssh, headline).on(&*destination.name) }
 }
 
 pub(super) fn unreachable_hint(destination: &Destination) -> Message {
@@ -39,7 +39,7 @@ pub(super) fn unreachable_hint(destination: &Destination) -> Message {
 }
 
 /// Returns the error for a host whose ssh key differs from the recorded one.
-pub(super) fn changed_key(destination: &Destination) -> Error {
+pub(super) fn changed_key_error(destination: &Destination) -> Error {
     let name = &destination.name;
     connect_error(destination, LoginFailure::ChangedKey)
         .because(
@@ -77,7 +77,7 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
     let failure = classify(&output);
     let error = connect_error(destination, failure).because(&output);
     match failure {
-        LoginFailure::ChangedKey => changed_key(destination).because(&output),
+        LoginFailure::ChangedKey => changed_key_error(destination).because(&output),
         LoginFailure::UnknownKey => {
             error.because("the host's ssh key is not yet known on this machine").hint(message!(
                 "run ",

@@ -9,8 +9,8 @@ use api::format::sanitize_text;
 use api::messages::{Verb, message};
 use hosts::HostKeys;
 use paxos_host::protocol::{
-    AnyRequest, Directory, Download, Downloaded, Failure, Held, Holder, Put, PutTarget, Request,
-    SILENCE_MAX,
+    AnyRequest, Directory, Download, Downloaded, Failure, Holder, LockStatus, Put, PutTarget,
+    Request, SILENCE_MAX,
 };
 use ring::digest::{Context, SHA256};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -58,13 +58,13 @@ pub(crate) struct SuspendedSession<'a> {
 impl SuspendedSession<'_> {
     pub(crate) async fn call<R: Request>(
         &mut self,
-        doing: &str,
+        action: &str,
         request: R,
     ) -> Result<R::Response> {
         self.session
             .exchange_on(
                 &mut self.transport,
-                doing,
+                action,
                 request,
                 None,
                 &mut Collector::expecting_no_data(),
@@ -126,26 +126,26 @@ impl Session {
         self.0.transport.try_lock().is_err()
     }
 
-    /// Sends a request and returns its response. `doing` describes the action in errors.
-    pub async fn call<R: Request>(&self, doing: &str, request: R) -> Result<R::Response> {
-        self.exchange(doing, request, None, &mut Collector::expecting_no_data()).await
+    /// Sends a request and returns its response. `action` describes the action in errors.
+    pub async fn call<R: Request>(&self, action: &str, request: R) -> Result<R::Response> {
+        self.exchange(action, request, None, &mut Collector::expecting_no_data()).await
     }
 
     /// Sends a request, and returns all data that the host streams back as one string.
-    pub async fn collect(&self, doing: &str, request: impl Request) -> Result<String> {
+    pub async fn collect(&self, action: &str, request: impl Request) -> Result<String> {
         let mut collector = Collector::new(LONG_BYTES_MAX);
-        self.exchange(doing, request, None, &mut collector).await?;
+        self.exchange(action, request, None, &mut collector).await?;
         Ok(String::from_utf8_lossy(&collector.bytes).into_owned())
     }
 
     /// Sends a request, and passes the data that the host streams back to `on_line`, line by line.
     pub async fn follow(
         &self,
-        doing: &str,
+        action: &str,
         request: impl Request,
         on_line: impl FnMut(&str) + Send,
     ) -> Result<()> {
-        self.exchange(doing, request, None, &mut Lines { unfinished: Vec::new(), on_line })
+        self.exchange(action, request, None, &mut Lines { unfinished: Vec::new(), on_line })
             .await
             .map(drop)
     }
@@ -153,40 +153,40 @@ impl Session {
     /// Copies a local file to the host, which verifies its SHA-256 `digest`.
     pub async fn upload(
         &self,
-        doing: &str,
+        action: &str,
         local: &Path,
         place: PutTarget,
         digest: &str,
         progress: OnProgress<'_>,
     ) -> Result<()> {
-        let unreadable = |error: io::Error| self.error(Kind::Usage, doing).because(error);
+        let unreadable = |error: io::Error| self.error(Kind::Usage, action).because(error);
         let file = tokio::fs::File::open(local).await.map_err(unreadable)?;
         let bytes = file.metadata().await.map_err(unreadable)?.len();
         let put = Put { place, bytes, digest: digest.to_owned() };
         let payload: Payload<'_> = (&mut file.take(bytes), &|sent| progress(sent, bytes));
-        self.exchange(doing, put, Some(payload), &mut Collector::expecting_no_data()).await
+        self.exchange(action, put, Some(payload), &mut Collector::expecting_no_data()).await
     }
 
     /// Runs the node binary with these arguments, and writes the file that it outputs to `out`.
     pub async fn download(
         &self,
-        doing: &str,
+        action: &str,
         arguments: Vec<String>,
         out: &mut (dyn AsyncWrite + Unpin + Send),
         progress: OnProgress<'_>,
     ) -> Result<Downloaded> {
         let mut saver =
             Saver { out, progress, digest: Context::new(&SHA256), bytes: 0, failure: None };
-        let downloaded = self.exchange(doing, Download { arguments }, None, &mut saver).await;
+        let downloaded = self.exchange(action, Download { arguments }, None, &mut saver).await;
         if let Some(error) = saver.failure.or(saver.out.flush().await.err()) {
             return Err(
-                Error::usage(format!("cannot write the received data ({doing})")).because(error)
+                Error::usage(format!("cannot write the received data ({action})")).because(error)
             );
         }
         let downloaded = downloaded?;
         if downloaded.digest != digest::finish(saver.digest) {
             return Err(self
-                .error(Kind::Ssh, doing)
+                .error(Kind::Ssh, action)
                 .because(
                     "the received data is corrupt: its digest does not match the one on the host",
                 )
@@ -198,12 +198,12 @@ impl Session {
     /// Waits until no other request is in progress, then sends this one and returns its response.
     async fn exchange<R: Request>(
         &self,
-        doing: &str,
+        action: &str,
         request: R,
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
     ) -> Result<R::Response> {
-        self.exchange_on(&mut *self.0.transport.lock().await, doing, request, payload, receiver)
+        self.exchange_on(&mut *self.0.transport.lock().await, action, request, payload, receiver)
             .await
     }
 
@@ -212,12 +212,12 @@ impl Session {
     async fn exchange_on<R: Request>(
         &self,
         transport: &mut Transport,
-        doing: &str,
+        action: &str,
         request: R,
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
     ) -> Result<R::Response> {
-        tracing::info!(host = self.name(), "{doing}");
+        tracing::info!(host = self.name(), "{action}");
         let request: AnyRequest = request.into();
         // Take the channel, so that dropping this future also discards the channel and the unread
         // rest of its response.
@@ -225,24 +225,24 @@ impl Session {
             Some(channel) => channel,
             None => Box::pin(Channel::open(&transport.connection, &self.0.destination)).await?,
         };
-        let within = request.timeout();
+        let time_limit = request.timeout();
         let exchanged =
-            tokio::time::timeout(within + GRACE, channel.exchange(&request, payload, receiver))
+            tokio::time::timeout(time_limit + GRACE, channel.exchange(&request, payload, receiver))
                 .await;
         let timeout_error =
-            || io::Error::other(format!("the host did not respond within {within:?}"));
+            || io::Error::other(format!("the host did not respond within {time_limit:?}"));
         let response = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(|cause| {
-            let error = self.error(Kind::Ssh, doing).because(cause);
+            let error = self.error(Kind::Ssh, action).because(cause);
             error.hint("check the host and the network, then run the command again")
         })?;
         transport.channel = Some(channel);
-        response.map_err(|failure| self.explain(doing, failure))
+        response.map_err(|failure| self.explain(action, failure))
     }
 
     /// Converts a failure reported by the host into an error for the operator.
-    fn explain(&self, doing: &str, failure: Failure) -> Error {
+    fn explain(&self, action: &str, failure: Failure) -> Error {
         let Destination { name, deploy_dir, data_dir, .. } = &self.0.destination;
-        let error = |kind| self.error(kind, doing);
+        let error = |kind| self.error(kind, action);
         match failure {
             Failure::DirectoryProblem(problem) => {
                 let directory =
@@ -250,7 +250,7 @@ impl Session {
                 let diagnosis = diagnosis::explain(name, directory, &problem);
                 error(Kind::Remote).because(diagnosis.cause).hint(diagnosis.remedy)
             }
-            Failure::Locked(held) => locked(error(Kind::Lock), held),
+            Failure::Locked(held) => with_lock_holder(error(Kind::Lock), held),
             Failure::LockLost => error(Kind::Lock).because(
                 "the lock that this command held has expired or was removed by another \
                      operator",
@@ -266,15 +266,15 @@ impl Session {
         }
     }
 
-    pub(crate) fn error(&self, kind: Kind, doing: &str) -> Error {
-        Error::new(kind, format!("cannot {doing}")).on(self.name())
+    pub(crate) fn error(&self, kind: Kind, action: &str) -> Error {
+        Error::new(kind, format!("cannot {action}")).on(self.name())
     }
 }
 
 /// Extends `error` with who holds the operator lock and what the operator can do about it.
-fn locked(
+fn with_lock_holder(
     error: Error,
-    Held { holder: Holder { who, what, since, .. }, is_ending }: Held,
+    LockStatus { holder: Holder { who, what, since, .. }, is_ending }: LockStatus,
 ) -> Error {
     let [who, what, since] = [who, what, since].map(|text| sanitize_text(&format!("{text:.200}")));
     let error = error.because(match who.is_empty() {

@@ -42,7 +42,7 @@ pub fn set_prompt(prompt: Prompt) {
 /// Waits for pending prompts, and returns whether the user has typed a password. If so, a
 /// `paxosctl` command with a short timeout should start over, because typing may have used up that
 /// time.
-pub async fn was_typed() -> bool {
+pub async fn was_password_entered() -> bool {
     PASSWORDS.lock().await.default_password.is_some()
 }
 

@@ -44,7 +44,7 @@ impl Stall {
 pub(crate) struct AbandonmentDetector {
     last_input_us: u64,
     /// When the client started waiting for its next reply.
-    waits_since_us: u64,
+    waiting_since_us: u64,
     hung_up_us: Option<u64>,
     may_have_left_in_stall: bool,
     /// The interval during which the client waited for its last completed write.
@@ -65,7 +65,7 @@ impl AbandonmentDetector {
     pub(crate) fn note_reading(&mut self, may_read: bool, now_us: u64) {
         if rule!(ReadPauseIsNotATimeout, self.is_paused) && self.hung_up_us.is_none() {
             self.last_input_us = now_us;
-            self.waits_since_us = now_us;
+            self.waiting_since_us = now_us;
         }
         self.is_paused = !may_read;
     }
@@ -74,7 +74,7 @@ impl AbandonmentDetector {
     /// pending one, and while the client is still sending a large pipeline.
     pub(crate) fn begin_wait(&mut self, now_us: u64) {
         if self.hung_up_us.is_none() {
-            self.waits_since_us = now_us;
+            self.waiting_since_us = now_us;
         }
     }
 
@@ -103,7 +103,7 @@ impl AbandonmentDetector {
     /// application.
     pub(crate) fn has_left_while_waiting(&self) -> bool {
         self.has_timed_out()
-            || rule!(LateInputDoesNotHideHangUp, self.has_closed_long_after(self.waits_since_us))
+            || rule!(LateInputDoesNotHideHangUp, self.has_closed_long_after(self.waiting_since_us))
     }
 
     fn has_closed_long_after(&self, time_us: u64) -> bool {
@@ -113,7 +113,7 @@ impl AbandonmentDetector {
     /// Records a write that was executed or whose outcome is unknown. Reports
     /// [`Event::LeftInDoubt`] if the client may already have given up on it.
     pub(crate) fn note_write(&mut self, now_us: u64, sockets: &mut Sockets) {
-        self.last_write_us = Some(self.waits_since_us.min(self.last_input_us)..=now_us);
+        self.last_write_us = Some(self.waiting_since_us.min(self.last_input_us)..=now_us);
         if self.has_timed_out() || self.may_have_left_in_stall {
             self.report_in_doubt(sockets);
         }

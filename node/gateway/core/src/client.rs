@@ -164,8 +164,8 @@ impl Client {
         // would then be lost in a reroute.
         let is_active =
             upstream.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
-        let gets_replies = is_active && self.chunk.is_some();
-        if !gets_replies && self.search.suspect(upstream.node, is_urgent, &shared.nodes) {
+        let is_receiving_replies = is_active && self.chunk.is_some();
+        if !is_receiving_replies && self.search.suspect(upstream.node, is_urgent, &shared.nodes) {
             self.on_upstream_lost(shared);
         }
     }
@@ -235,7 +235,7 @@ impl Client {
             }
             self.close_upstream(shared);
         }
-        if self.requests.is_empty() && self.chunk.is_none() && !self.state.listens() {
+        if self.requests.is_empty() && self.chunk.is_none() && !self.state.expects_pushes() {
             self.search.end();
             return;
         }

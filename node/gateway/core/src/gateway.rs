@@ -49,9 +49,10 @@ pub struct Stats {
 /// 1. Call [`Gateway::tick`] at startup and then every [`TICK_US`](crate::TICK_US). Skip missed
 ///    ticks.
 /// 2. Call [`Gateway::accept`] for each new client.
-/// 3. Read from each socket while [`Gateway::may_read`] allows it, and call [`Gateway::received`].
-///    On EOF, call [`Gateway::ended`] once. On error, call [`Gateway::failed`].
-/// 4. Write [`Gateway::unsent`] to each socket, and call [`Gateway::sent`].
+/// 3. Read from each socket while [`Gateway::may_read`] allows it, and call
+///    [`Gateway::on_received`]. On EOF, call [`Gateway::on_eof`] once. On error, call
+///    [`Gateway::on_error`].
+/// 4. Write [`Gateway::unsent`] to each socket, and call [`Gateway::on_sent`].
 /// 5. Call [`Gateway::flush`] before each poll for socket events. Commands that arrived since the
 ///    previous call can share an upstream connection.
 /// 6. After every call, carry out the actions that [`Gateway::next_output`] returns.
@@ -151,7 +152,7 @@ impl Gateway {
         self.shared.sockets.may_read(socket)
     }
 
-    pub fn received(&mut self, now_us: u64, socket: Socket, bytes: &[u8]) {
+    pub fn on_received(&mut self, now_us: u64, socket: Socket, bytes: &[u8]) {
         self.set_time(now_us);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |client, shared| {
@@ -187,7 +188,7 @@ impl Gateway {
 
     /// Call this when a heartbeat socket has input and TCP has retransmitted a packet since its
     /// previous input.
-    pub fn retransmitted(&mut self, socket: Socket) {
+    pub fn on_retransmission(&mut self, socket: Socket) {
         self.shared.nodes.note_loss(socket);
     }
 
@@ -213,17 +214,17 @@ impl Gateway {
     }
 
     /// Call this when the peer has shut down its sending side. A client still receives its replies.
-    pub fn ended(&mut self, now_us: u64, socket: Socket) {
+    pub fn on_eof(&mut self, now_us: u64, socket: Socket) {
         self.set_time(now_us);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, Client::hang_up),
-            _ => self.failed(now_us, socket, "it closed the connection"),
+            _ => self.on_error(now_us, socket, "it closed the connection"),
         }
     }
 
     /// Call this when a connect, read or write failed. For a heartbeat socket, `why` is reported in
     /// [`Condition::Unreachable`].
-    pub fn failed(&mut self, now_us: u64, socket: Socket, why: &str) {
+    pub fn on_error(&mut self, now_us: u64, socket: Socket, why: &str) {
         self.set_time(now_us);
         let Shared { nodes, sockets, .. } = &mut self.shared;
         match sockets.role(socket) {
@@ -247,8 +248,8 @@ impl Gateway {
     }
 
     /// Call this after writing the first `count` bytes of [`Gateway::unsent`] to the socket.
-    pub fn sent(&mut self, socket: Socket, count: usize) {
-        self.shared.sockets.sent(socket, count);
+    pub fn on_sent(&mut self, socket: Socket, count: usize) {
+        self.shared.sockets.consume_sent(socket, count);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |_, _| {}),
             Some(Role::Upstream { client }) => self.change(client, |_, _| {}),

@@ -32,7 +32,7 @@ impl Losses {
     }
 
     pub(crate) fn forget_old(&mut self, tick: u64) {
-        self.ticks.retain(|noted| tick < noted + KEPT_TICKS);
+        self.ticks.retain(|loss_tick| tick < loss_tick + KEPT_TICKS);
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -51,7 +51,7 @@ impl Losses {
         self.is_lossy = if was_lossy {
             self.count() > 2 * best_count
         } else {
-            let recent = self.ticks.iter().filter(|noted| tick < **noted + RECENT_TICKS);
+            let recent = self.ticks.iter().filter(|loss_tick| tick < **loss_tick + RECENT_TICKS);
             rule!(LossyPathIsLeft, recent.count() >= LOSSES_MIN + 2 * best_count)
         };
         self.is_lossy != was_lossy

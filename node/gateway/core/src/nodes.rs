@@ -57,7 +57,7 @@ struct Node {
     capabilities: Capabilities,
     condition: Condition,
     socket: Option<Socket>,
-    connects_at_tick: u64,
+    reconnect_at_tick: u64,
     /// When the outstanding heartbeat was sent.
     heartbeat_sent_at_tick: Option<u64>,
     /// Number of ticks during which this node was not serving while another node was. See
@@ -122,7 +122,7 @@ impl Nodes {
             capabilities: Capabilities::default(),
             condition: Condition::Unknown,
             socket: None,
-            connects_at_tick: 0,
+            reconnect_at_tick: 0,
             heartbeat_sent_at_tick: None,
             lost_ticks: 0,
             losses: Losses::default(),
@@ -172,13 +172,13 @@ impl Nodes {
         self.by_key.retain(|_, node| {
             // Keep a serving node even if it is missing from `members`, because the list may come
             // from a follower that does not know about a new member yet.
-            let stays = node.is_seed
+            let is_kept = node.is_seed
                 || node.condition.serves()
                 || members.iter().any(|(_, address)| *address == node.address);
-            if let Some(socket) = node.socket.filter(|_| !stays) {
+            if let Some(socket) = node.socket.filter(|_| !is_kept) {
                 sockets.close(socket);
             }
-            stays
+            is_kept
         });
         // Do not add a second address for a member that already responds at a known one. The
         // address in `members` may be unreachable from this machine.
@@ -230,7 +230,7 @@ impl Nodes {
         if condition == Condition::Leads && (node.condition != condition || self.leader.is_none()) {
             self.leader = Some(*key);
         }
-        node.set(condition, sockets);
+        node.set_condition(condition, sockets);
         if status.serves {
             node.lost_ticks = 0;
             self.served_at_tick = self.tick;
@@ -244,26 +244,26 @@ impl Nodes {
     /// node too. Returns true if a node was marked.
     pub(crate) fn suspect_deposed_leader(&mut self, sockets: &mut Sockets) -> bool {
         let Some(leader) = self.leader else { return false };
-        let mut has_found = false;
+        let mut found_any = false;
         for (key, node) in &mut self.by_key {
             let is_heartbeat_overdue =
-                node.heartbeat_sent_at_tick.is_some_and(|asked| asked < self.tick);
+                node.heartbeat_sent_at_tick.is_some_and(|sent_at| sent_at < self.tick);
             if *key != leader && node.condition == Condition::Leads && is_heartbeat_overdue {
-                node.set(Condition::Silent, sockets);
+                node.set_condition(Condition::Silent, sockets);
                 node.lost_ticks = URGENT_LOST_TICKS;
-                has_found = true;
+                found_any = true;
             }
         }
-        has_found
+        found_any
     }
 
     pub(crate) fn disconnect(&mut self, socket: Socket, why: Condition, sockets: &mut Sockets) {
         sockets.close(socket);
         if let Some(node) = self.by_key.values_mut().find(|node| node.socket == Some(socket)) {
             node.socket = None;
-            node.connects_at_tick =
+            node.reconnect_at_tick =
                 self.tick + if node.condition.is_responding() { 0 } else { RETRY_TICKS };
-            node.set(why, sockets);
+            node.set_condition(why, sockets);
         }
         self.forget_previous_leader();
     }
@@ -383,7 +383,7 @@ impl Nodes {
     }
 
     /// Whether the node advertised these capabilities in its last heartbeat reply.
-    pub(crate) fn has(&self, key: NodeKey, capabilities: Capabilities) -> bool {
+    pub(crate) fn has_capabilities(&self, key: NodeKey, capabilities: Capabilities) -> bool {
         self.by_key.get(&key).is_some_and(|node| node.capabilities >= capabilities)
     }
 
@@ -420,22 +420,22 @@ impl Nodes {
     /// Whether the command never writes or blocks, and is therefore safe to retry without
     /// deduplication. See [`Status::repeatable`].
     pub(crate) fn is_repeatable(&self, command: Command<'_>) -> bool {
-        is_named(command, &self.repeatable)
+        is_listed_in(command, &self.repeatable)
     }
 
     /// Whether the command is a blocking pop that may be batched. See [`Status::pops`].
     pub(crate) fn is_pop(&self, command: Command<'_>) -> bool {
-        is_named(command, &self.pops)
+        is_listed_in(command, &self.pops)
     }
 
     /// Whether the command may be sent on a shared upstream connection. See [`Status::shareable`].
     pub(crate) fn is_shareable(&self, command: Command<'_>) -> bool {
-        is_named(command, &self.shareable)
+        is_listed_in(command, &self.shareable)
     }
 }
 
 /// Whether `names` contains the command's name or its `command|subcommand`.
-fn is_named(command: Command<'_>, names: &FxHashSet<Vec<u8>>) -> bool {
+fn is_listed_in(command: Command<'_>, names: &FxHashSet<Vec<u8>>) -> bool {
     let mut name = [b'|'; NAME_BYTES_MAX];
     let mut start = 0;
     for word in command.words().take(2) {
@@ -458,7 +458,7 @@ impl Node {
             (self.socket, self.heartbeat_sent_at_tick)
         {
             if tick >= heartbeat_sent_at_tick + SILENT_TICKS {
-                self.set(Condition::Silent, sockets);
+                self.set_condition(Condition::Silent, sockets);
             }
             if tick < heartbeat_sent_at_tick + REPLACE_TICKS {
                 return;
@@ -466,7 +466,7 @@ impl Node {
             sockets.close(socket);
             self.socket = None;
         }
-        if tick < self.connects_at_tick {
+        if tick < self.reconnect_at_tick {
             return;
         }
         let request = Request::Status { version: VERSION, with_commands: self.socket.is_none() };
@@ -476,7 +476,7 @@ impl Node {
         self.heartbeat_sent_at_tick = Some(tick);
     }
 
-    fn set(&mut self, condition: Condition, sockets: &mut Sockets) {
+    fn set_condition(&mut self, condition: Condition, sockets: &mut Sockets) {
         if self.condition != condition {
             self.condition = condition.clone();
             sockets.report(Event::NodeChanged { address: self.address.clone(), condition });

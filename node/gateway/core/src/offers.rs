@@ -60,7 +60,7 @@ impl Offer {
         if bytes > BYTES_MAX {
             return None;
         }
-        let has_blocks = || nodes.has(node, Capabilities::BLOCKS);
+        let has_blocks = || nodes.has_capabilities(node, Capabilities::BLOCKS);
         let can_share = |command| match Effect::of(command) {
             Effect::Multi | Effect::Exec => has_blocks(),
             _ => nodes.is_shareable(command),

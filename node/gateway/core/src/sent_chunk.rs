@@ -67,8 +67,8 @@ impl SentChunk {
 
     /// Returns the request that asks a node whether this chunk of commands was executed and, if so,
     /// to resend its replies.
-    pub(crate) fn begin_settle(&mut self, node_settles_part: bool) -> Request {
-        if rule!(ClientSettlesOnlyItsCommand, self.is_shared && node_settles_part) {
+    pub(crate) fn begin_settle(&mut self, supports_settle_part: bool) -> Request {
+        if rule!(ClientSettlesOnlyItsCommand, self.is_shared && supports_settle_part) {
             self.next_index = self.handled_count;
             let indexes = self.handled_count as u32..self.command_count as u32;
             return Request::SettlePart { id: self.id, indexes };
@@ -121,8 +121,8 @@ impl SentChunk {
     /// limit that applied to this completed chunk. If the node ended this chunk early, the new
     /// limit is based on how many commands it executed.
     pub(crate) fn next_further_count_max(&self, count_max: usize) -> usize {
-        let is_cut = self.handled_count < self.command_count;
-        let count = if is_cut { self.handled_count } else { count_max };
+        let ended_early = self.handled_count < self.command_count;
+        let count = if ended_early { self.handled_count } else { count_max };
         (2 * count + 1).min(FURTHER_COUNT_MAX)
     }
 }

@@ -241,7 +241,7 @@ impl SharedUpstreams {
     pub(crate) fn tick(&mut self, clients: &mut Clients, shared: &mut Shared) {
         let tick = shared.nodes.current_tick();
         self.paused.retain(|_, ends_at_tick| tick < *ends_at_tick);
-        let is_over = |socket: Socket, upstream: &SharedUpstream| {
+        let has_timed_out = |socket: Socket, upstream: &SharedUpstream| {
             match upstream.work {
                 Work::Idle => tick >= upstream.active_at_tick + IDLE_TICKS,
                 // Do not time out a write: it would be no faster on another connection. If the node
@@ -250,7 +250,8 @@ impl SharedUpstreams {
                 _ => tick >= upstream.active_at_tick + STALLED_TICKS,
             }
         };
-        let ended = self.upstreams.iter().filter(|(socket, upstream)| is_over(**socket, upstream));
+        let ended =
+            self.upstreams.iter().filter(|(socket, upstream)| has_timed_out(**socket, upstream));
         for socket in Vec::from_iter(ended.map(|(socket, _)| *socket)) {
             self.close(socket, clients, shared);
         }
@@ -304,10 +305,10 @@ impl SharedUpstream {
 
     /// Whether no client is waiting for a reply on this connection.
     fn is_abandoned(&self, socket: Socket, clients: &Clients) -> bool {
-        let waits = |member: &BatchMember| {
+        let is_waiting = |member: &BatchMember| {
             clients.get(member.client).is_some_and(|it| it.is_in_batch_on(socket))
         };
-        !self.clients.iter().any(waits)
+        !self.clients.iter().any(is_waiting)
     }
 
     /// Sends the oldest offered commands as a batch. If they are writes and no session is free,

@@ -143,7 +143,7 @@ impl Sockets {
         self.open.get(&socket).map_or(&[], |connection| &connection.unsent.bytes)
     }
 
-    pub(crate) fn sent(&mut self, socket: Socket, count: usize) {
+    pub(crate) fn consume_sent(&mut self, socket: Socket, count: usize) {
         if let Some(connection) = self.open.get_mut(&socket) {
             connection.unsent.remove(count);
         }

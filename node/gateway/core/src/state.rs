@@ -361,7 +361,7 @@ impl State {
     }
 
     /// Whether the client needs an upstream connection even while idle.
-    pub(crate) fn listens(&self) -> bool {
+    pub(crate) fn expects_pushes(&self) -> bool {
         self.is_subscriber() || self.has_cache()
     }
 
@@ -383,7 +383,7 @@ impl State {
         // the client may switch to RESP3 with `HELLO 3` later.
         let has_keys =
             rule!(TrackingClientUsesItsOwnUpstream, self.is_tracking()) || self.is_watching;
-        self.can_reroute() && !self.listens() && !has_keys && !self.is_in_transaction()
+        self.can_reroute() && !self.expects_pushes() && !has_keys && !self.is_in_transaction()
     }
 
     pub(crate) fn credentials(&self) -> Option<Command<'_>> {

@@ -137,9 +137,9 @@ pub(crate) fn lost_last_sector_is_detected_after_a_seal_is_echoed() {
     let mut journal = create(&disk);
     for text in b'a'..=b'd' {
         append(&mut journal, 1, text);
-        assert!(journal.seal().unwrap() && journal.echo_seal().unwrap());
+        assert!(journal.seal().unwrap() && journal.duplicate_seal().unwrap());
     }
-    assert!(!journal.echo_seal().unwrap());
+    assert!(!journal.duplicate_seal().unwrap());
     disk.kill();
     assert_eq!(open(&disk, 1).unwrap().1.labels, [1; 4]);
     disk.kill();

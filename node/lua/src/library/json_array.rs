@@ -8,11 +8,11 @@ const MARK: &str = "__is_cjson_array";
 const METATABLE: &str = "array metatable";
 
 pub(super) fn install(lua: Lua) {
-    lua.set_field(lua.registry(), METATABLE, lua.tagged(MARK, Value::Boolean(true)));
+    lua.set_field(lua.registry(), METATABLE, lua.tagged_table(MARK, Value::Boolean(true)));
 }
 
 pub(super) fn mark<'a>(lua: Lua<'a>, table: Table<'a>) {
-    lua.set_metatable(table, lua.installed(METATABLE));
+    lua.set_metatable(table, lua.registry_table(METATABLE));
 }
 
 pub(super) fn is_marked<'a>(lua: Lua<'a>, table: Table<'a>) -> bool {

@@ -73,13 +73,13 @@ impl<'a> Decoder<'a> {
     fn value(&mut self, token: Token<'a>, depth: usize) -> Value<'a> {
         match token {
             Token::Scalar(value) => value,
-            Token::Punctuation(b'{') => self.object(self.deeper(depth)),
-            Token::Punctuation(b'[') => self.array(self.deeper(depth)),
+            Token::Punctuation(b'{') => self.object(self.checked_next_depth(depth)),
+            Token::Punctuation(b'[') => self.array(self.checked_next_depth(depth)),
             _ => self.expected("value", token),
         }
     }
 
-    fn deeper(&self, depth: usize) -> usize {
+    fn checked_next_depth(&self, depth: usize) -> usize {
         let depth = depth + 1;
         if depth > self.lua.session().json.get().decode_depth_max {
             let position = self.position;

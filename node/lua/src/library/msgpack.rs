@@ -38,9 +38,9 @@ impl<'a> Packer<'a> {
             Value::Text(text) => {
                 match text.bytes().len() as u64 {
                     length @ ..32 => self.output.push(0xa0 + length as u8),
-                    length @ ..0x100 => self.tagged(0xd9, length, 1),
-                    length @ ..0x1_0000 => self.tagged(0xda, length, 2),
-                    length => self.tagged(0xdb, length, 4),
+                    length @ ..0x100 => self.write_tagged(0xd9, length, 1),
+                    length @ ..0x1_0000 => self.write_tagged(0xda, length, 2),
+                    length => self.write_tagged(0xdb, length, 4),
                 }
                 self.output.extend(text.bytes());
             }
@@ -50,7 +50,7 @@ impl<'a> Packer<'a> {
     }
 
     /// Writes a tag and the low bytes of a number.
-    fn tagged(&mut self, tag: u8, number: u64, bytes: usize) {
+    fn write_tagged(&mut self, tag: u8, number: u64, bytes: usize) {
         self.output.push(tag);
         self.output.extend(&number.to_be_bytes()[8 - bytes..]);
     }
@@ -60,9 +60,9 @@ impl<'a> Packer<'a> {
         if integer as f64 != number {
             let short = number as f32;
             if f64::from(short) == number {
-                return self.tagged(0xca, short.to_bits().into(), 4);
+                return self.write_tagged(0xca, short.to_bits().into(), 4);
             }
-            return self.tagged(0xcb, number.to_bits(), 8);
+            return self.write_tagged(0xcb, number.to_bits(), 8);
         }
         let (tag, bytes) = match integer {
             -32..0x80 => return self.output.push(integer as u8),
@@ -75,7 +75,7 @@ impl<'a> Packer<'a> {
             -0x8000_0000..-0x8000 => (0xd2, 4),
             _ => (0xd3, 8),
         };
-        self.tagged(tag, integer as u64, bytes);
+        self.write_tagged(tag, integer as u64, bytes);
     }
 
     fn table(&mut self, table: Table<'a>, depth: usize) {
@@ -85,8 +85,8 @@ impl<'a> Packer<'a> {
         let (short_tag, tag) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
         match count {
             ..16 => self.output.push(short_tag + count as u8),
-            16..0x1_0000 => self.tagged(tag, count as u64, 2),
-            _ => self.tagged(tag + 1, count as u64, 4),
+            16..0x1_0000 => self.write_tagged(tag, count as u64, 2),
+            _ => self.write_tagged(tag + 1, count as u64, 4),
         }
         if is_array {
             for position in 1..=count {

@@ -121,7 +121,7 @@ fn error_reply(lua: Lua) -> usize {
 /// `redis.status_reply(status)`
 fn status_reply(lua: Lua) -> usize {
     match (lua.argument_count(), lua.argument(1)) {
-        (1, status @ Value::Text(_)) => lua.push(lua.tagged("ok", status)),
+        (1, status @ Value::Text(_)) => lua.push(lua.tagged_table("ok", status)),
         _ => lua.push(error_table(lua, NEEDS_ONE_STRING)),
     }
 }
@@ -137,7 +137,7 @@ fn sha1hex(lua: Lua) -> usize {
 }
 
 /// The first argument as an integer, or 0 if it is not a number.
-fn setting(lua: Lua) -> i64 {
+fn first_argument_or_zero(lua: Lua) -> i64 {
     if lua.is_number(1) { lua.integer(1) } else { 0 }
 }
 
@@ -150,7 +150,7 @@ fn log(lua: Lua) -> usize {
     if !lua.is_number(1) {
         raise(lua, "ERR First argument must be a number (log level).");
     }
-    if !(0..=3).contains(&setting(lua)) {
+    if !(0..=3).contains(&first_argument_or_zero(lua)) {
         raise(lua, "ERR Invalid log level.");
     }
     0
@@ -161,7 +161,7 @@ fn setresp(lua: Lua) -> usize {
     if lua.argument_count() != 1 {
         raise(lua, "ERR redis.setresp() requires one argument.");
     }
-    lua.session().protocol.set(match setting(lua) {
+    lua.session().protocol.set(match first_argument_or_zero(lua) {
         2 => Protocol::Resp2,
         3 => Protocol::Resp3,
         _ => raise(lua, "ERR RESP version must be 2 or 3."),
@@ -174,7 +174,7 @@ fn set_repl(lua: Lua) -> usize {
     if lua.argument_count() != 1 {
         raise(lua, "ERR redis.set_repl() requires one argument.");
     }
-    if !(0..=3).contains(&setting(lua)) {
+    if !(0..=3).contains(&first_argument_or_zero(lua)) {
         raise(
             lua,
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",

@@ -59,9 +59,9 @@ impl<'a> Registration<'a> {
 
 /// The functions registered by a library's body.
 #[derive(Clone, Copy)]
-pub(crate) struct Registered<'a>(pub(crate) Table<'a>);
+pub(crate) struct RegisteredFunctions<'a>(pub(crate) Table<'a>);
 
-impl<'a> Registered<'a> {
+impl<'a> RegisteredFunctions<'a> {
     /// Looks up a function by name, case-insensitively.
     pub(crate) fn get(self, lua: Lua<'a>, name: &[u8]) -> Option<Registration<'a>> {
         Registration::from_value(lua, lua.get(self.0, lua.string(lowercase(lua, name))))
@@ -75,41 +75,45 @@ impl<'a> Registered<'a> {
 /// Creates the global environment for libraries. `redis` is the table that scripts see, and `guard`
 /// is the metatable that rejects undefined variables.
 pub(super) fn install<'a>(lua: Lua<'a>, redis: Table<'a>, guard: Table<'a>) {
-    let small = lua.table(0);
-    lua.set_field(small, "register_function", lua.function(register_function, Value::Nil));
+    let restricted_redis = lua.table(0);
+    lua.set_field(
+        restricted_redis,
+        "register_function",
+        lua.function(register_function, Value::Nil),
+    );
     let logging = ["log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"];
     for name in logging.into_iter().chain(["REDIS_VERSION", "REDIS_VERSION_NUM"]) {
-        lua.set_field(small, name, lua.field(redis, name));
+        lua.set_field(restricted_redis, name, lua.field(redis, name));
     }
-    lua.set_metatable(small, guard);
+    lua.set_metatable(restricted_redis, guard);
 
     let environment = lua.table(0);
-    lua.set_field(environment, "redis", Value::Table(small));
-    lua.set_field(environment, "server", Value::Table(small));
+    lua.set_field(environment, "redis", Value::Table(restricted_redis));
+    lua.set_field(environment, "server", Value::Table(restricted_redis));
     lua.set_metatable(environment, guard);
 
     let registry = lua.registry();
     lua.set_field(registry, ENVIRONMENT, Value::Table(environment));
-    lua.set_field(registry, FORWARDER, lua.tagged("__index", Value::Table(lua.globals())));
+    lua.set_field(registry, FORWARDER, lua.tagged_table("__index", Value::Table(lua.globals())));
     lua.set_field(registry, REGISTERED, Value::Boolean(false));
 }
 
 /// Prepares `body`, a compiled library, to run. The returned table collects the functions that the
 /// body registers.
-pub(crate) fn begin_registration<'a>(lua: Lua<'a>, body: Value<'a>) -> Registered<'a> {
+pub(crate) fn begin_registration<'a>(lua: Lua<'a>, body: Value<'a>) -> RegisteredFunctions<'a> {
     let registered = lua.table(0);
     lua.set_field(lua.registry(), REGISTERED, Value::Table(registered));
-    lua.set_environment(body, lua.installed(ENVIRONMENT));
-    Registered(registered)
+    lua.set_environment(body, lua.registry_table(ENVIRONMENT));
+    RegisteredFunctions(registered)
 }
 
 /// Exposes the script globals, except `KEYS` and `ARGV`, to the registered functions.
 pub(crate) fn end_registration(lua: Lua) {
     lua.set_field(lua.registry(), REGISTERED, Value::Boolean(false));
-    let environment = lua.installed(ENVIRONMENT);
+    let environment = lua.registry_table(ENVIRONMENT);
     lua.set_field(environment, "redis", Value::Nil);
     lua.set_field(environment, "server", Value::Nil);
-    lua.set_metatable(environment, lua.installed(FORWARDER));
+    lua.set_metatable(environment, lua.registry_table(FORWARDER));
     for name in ["KEYS", "ARGV"] {
         lua.set_field(lua.globals(), name, Value::Nil);
     }

@@ -194,7 +194,7 @@ fn unpack(lua: Lua) -> usize {
             Kind::Padding => None,
             Kind::Characters => Some(lua.string(bytes)),
             Kind::Terminated => {
-                let text = terminated(lua, &data[offset..]);
+                let text = read_nul_terminated(lua, &data[offset..]);
                 size = text.len() + 1;
                 Some(lua.string(text))
             }
@@ -209,7 +209,7 @@ fn unpack(lua: Lua) -> usize {
     results + lua.push(Value::Number(offset as f64 + 1.0))
 }
 
-fn terminated<'a>(lua: Lua, data: &'a [u8]) -> &'a [u8] {
+fn read_nul_terminated<'a>(lua: Lua, data: &'a [u8]) -> &'a [u8] {
     let text = crate::replies::until_nul(data);
     lua.spend(text.len());
     if text.len() == data.len() {

@@ -278,7 +278,7 @@ impl<'a> Lua<'a> {
     }
 
     /// Returns the table that library setup stored in the Lua registry under `name`.
-    pub(crate) fn installed(self, name: &str) -> Table<'a> {
+    pub(crate) fn registry_table(self, name: &str) -> Table<'a> {
         match self.field(self.registry(), name) {
             Value::Table(table) => table,
             _ => unreachable!("`install` creates the table {name}"),
@@ -330,7 +330,7 @@ impl<'a> Lua<'a> {
     }
 
     /// Returns `{name = value}`.
-    pub(crate) fn tagged(self, name: &str, value: Value<'a>) -> Value<'a> {
+    pub(crate) fn tagged_table(self, name: &str, value: Value<'a>) -> Value<'a> {
         let table = self.table(0);
         self.set_field(table, name, value);
         Value::Table(table)

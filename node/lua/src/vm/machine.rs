@@ -50,7 +50,7 @@ pub(crate) struct Machine {
     state: *mut State,
     /// A copy of the start of the block, taken after the libraries were loaded. The rest of the
     /// block was zero.
-    sealed: Vec<u8>,
+    initial_content: Vec<u8>,
     /// Between runs, the block is zero from this offset on.
     dirty_bytes: usize,
 }
@@ -93,7 +93,7 @@ impl Machine {
             block: map_block(),
             accessible_bytes: 0,
             state: ptr::null_mut(),
-            sealed: Vec::new(),
+            initial_content: Vec::new(),
             dirty_bytes: 0,
         };
         let mut state = ptr::null_mut();
@@ -111,7 +111,7 @@ impl Machine {
         });
         assert_eq!(end.stop, None, "Lua's libraries do not fit in its memory");
         machine.state = state;
-        machine.sealed = machine.copy_prefix(end.heap.top());
+        machine.initial_content = machine.copy_prefix(end.heap.top());
         machine
     }
 
@@ -154,7 +154,7 @@ impl Machine {
         is_loaded.then(|| Image {
             block: self.block,
             content: self.copy_prefix(end.heap.touched_bytes()),
-            heap_bytes: end.heap.touched_bytes() - self.sealed.len(),
+            heap_bytes: end.heap.touched_bytes() - self.initial_content.len(),
             heap: end.heap,
             object_count: end.object_count,
         })
@@ -192,7 +192,7 @@ impl Machine {
             unsafe { (*body.cast::<&mut dyn FnMut()>())() }
         }
         assert!(SESSION.get().is_null(), "a script started another script");
-        let sealed_bytes = self.sealed.len();
+        let sealed_bytes = self.initial_content.len();
         let end = sealed_bytes.saturating_add(budget.memory_bytes).min(MEMORY_BYTES);
         self.make_accessible(end);
         let mut heap = self.restore(image, end);
@@ -247,7 +247,7 @@ impl Machine {
     /// Restores every byte of the block to `image`, or to the initial state if there is none, and
     /// returns the matching heap. The block must be accessible up to `end`.
     fn restore(&mut self, image: Option<&Image>, end: usize) -> Heap {
-        let content = image.map_or(&self.sealed, |image| &image.content);
+        let content = image.map_or(&self.initial_content, |image| &image.content);
         let stale_bytes = self.dirty_bytes.saturating_sub(content.len());
         // SAFETY: All ranges are in the resident part of the block, and no script is running.
         unsafe {

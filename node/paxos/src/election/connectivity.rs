@@ -23,7 +23,10 @@ impl Election {
 
     /// Returns the peers that can reach every node that this node can, plus at least one more, each
     /// with the number of nodes it reaches. Excludes previous leaders that resigned for being slow.
-    pub(crate) fn better_connected(&self, now_us: u64) -> impl Iterator<Item = (usize, NodeId)> {
+    pub(crate) fn better_connected_peers(
+        &self,
+        now_us: u64,
+    ) -> impl Iterator<Item = (usize, NodeId)> {
         let own_count = self.connected(now_us).count();
         self.connected(now_us).filter_map(move |(node, peer)| {
             let theirs = &peer.heartbeat.connected;
@@ -46,12 +49,13 @@ impl Election {
         self.reaches_quorum_of(now_us, configuration, |_| true)
     }
 
-    /// Like `is_quorum_connected`, but counts only peers whose last heartbeat satisfies `counts`.
+    /// Like `is_quorum_connected`, but counts only peers whose last heartbeat satisfies
+    /// `is_counted`.
     pub(crate) fn reaches_quorum_of(
         &self,
         now_us: u64,
         configuration: &Configuration,
-        counts: impl Fn(&Heartbeat) -> bool,
+        is_counted: impl Fn(&Heartbeat) -> bool,
     ) -> bool {
         let own = self.settings.id;
         let own_vote = usize::from(configuration.is_voter(own) && self.health.can_accept);
@@ -59,7 +63,7 @@ impl Election {
             .connected(now_us)
             .filter(|(node, peer)| {
                 let is_able = required!(OnlyAbleNodesCount, peer.heartbeat.can_accept);
-                configuration.is_voter(*node) && is_able && counts(&peer.heartbeat)
+                configuration.is_voter(*node) && is_able && is_counted(&peer.heartbeat)
             })
             .count();
         own_vote + others >= configuration.quorum_size()

@@ -70,7 +70,7 @@ impl Election {
                 let is_eligible = self.health.can_accept
                     && !is_blocked
                     && required!(CandidateReachesQuorum, quorum_connected)
-                    && now_us >= self.waits_until_us()
+                    && now_us >= self.backoff_until_us()
                     && rule!(
                         PriorityOnlyBreaksTies,
                         has_no_working_leader,
@@ -98,8 +98,8 @@ impl Election {
         is_blocked: bool,
     ) -> Decision {
         let timeout_us = 2 * self.settings.timing.heartbeat_us;
-        let alone = configuration.voters().count() == 1;
-        let reaches_quorum = alone || self.is_quorum_connected(now_us, configuration);
+        let is_only_voter = configuration.voters().count() == 1;
+        let reaches_quorum = is_only_voter || self.is_quorum_connected(now_us, configuration);
         if reaches_quorum {
             self.quorum_connected_us = now_us;
         }
@@ -123,7 +123,7 @@ impl Election {
             let follows_higher = peer.heartbeat.working_leader.is_some_and(is_higher);
             is_higher(*node) && could_lead(peer) || follows_higher && is_recent(peer)
         };
-        let higher = rule!(HigherIdLeads, self.peers.iter().any(waits_for_higher));
+        let defers_to_higher_id = rule!(HigherIdLeads, self.peers.iter().any(waits_for_higher));
         // Do not challenge a leader that uses leases: it would immediately preempt every candidate,
         // so the elections would never end. Such a leader exists only while other nodes use the
         // `Ballot` strategy.
@@ -136,20 +136,24 @@ impl Election {
             self.working_leader(now_us).is_some_and(is_higher)
                 && self.followed.is_some_and(|followed| followed.can_choose)
         );
-        let waits = leader_uses_leases || leader_is_higher || now_us < self.waits_until_us();
+        let must_wait = leader_uses_leases || leader_is_higher || now_us < self.backoff_until_us();
         // After startup, give the other nodes time to report whether they can reach a quorum.
         let just_started = now_us.saturating_sub(self.started_us) < 2 * timeout_us;
         let without_quorum_us = now_us.saturating_sub(self.quorum_connected_us);
         let has_lost_quorum = without_quorum_us >= self.settings.timing.silence_us;
         match proposer_state {
-            ProposerState::Following if higher || just_started || is_blocked || waits => {
+            ProposerState::Following
+                if defers_to_higher_id || just_started || is_blocked || must_wait =>
+            {
                 Decision::Stay
             }
-            ProposerState::Following if reaches_quorum && (self.health.can_accept || alone) => {
+            ProposerState::Following
+                if reaches_quorum && (self.health.can_accept || is_only_voter) =>
+            {
                 Decision::TakeOver
             }
             ProposerState::Following => Decision::Stay,
-            _ if higher => Decision::StepDown(Deposed::HigherId),
+            _ if defers_to_higher_id => Decision::StepDown(Deposed::HigherId),
             ProposerState::Leading if stalled || has_lost_quorum => {
                 Decision::StepDown(Deposed::LostQuorum)
             }
@@ -158,7 +162,7 @@ impl Election {
         }
     }
 
-    fn waits_until_us(&self) -> u64 {
+    fn backoff_until_us(&self) -> u64 {
         self.backoff.own_until_us.max(self.backoff.candidate_until_us)
     }
 

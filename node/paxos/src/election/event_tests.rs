@@ -167,8 +167,12 @@ fn three_elections_within_a_minute_double_the_election_timeout() {
 fn following(round: Option<u64>) -> Election {
     let mut election = Election::new(&Settings::new(OWN, 1, 1), NOW_US);
     let node = HIGHER;
-    let follow =
-        |round| Followed { node, ballot: ballot(round, node), heard_us: NOW_US, can_choose: true };
+    let follow = |round| FollowedLeader {
+        node,
+        ballot: ballot(round, node),
+        heard_us: NOW_US,
+        can_choose: true,
+    };
     election.followed = round.map(follow);
     election
 }

@@ -332,7 +332,7 @@ fn decide(case: &Case) -> Decision {
     }
     let heard_us = if case.leader == Leader::Silent { LONG_AGO_US } else { NOW_US };
     let can_choose = case.leader != Leader::NoQuorum;
-    let followed = Followed { node: HIGHER, ballot: ballot(5, HIGHER), heard_us, can_choose };
+    let followed = FollowedLeader { node: HIGHER, ballot: ballot(5, HIGHER), heard_us, can_choose };
     election.followed = (case.leader != Leader::Unknown).then_some(followed);
     let member = |id: NodeId| {
         let votes = if id == OWN { case.is_voter } else { !case.is_alone };

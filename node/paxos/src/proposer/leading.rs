@@ -154,9 +154,10 @@ impl Leading {
         }
         let Some(proposal) = self.in_flight.get_mut(&slot) else { return false };
         proposal.tally.add(from);
-        let completes = !proposal.has_quorum && proposal.tally.reached(&self.configuration);
-        proposal.has_quorum |= completes;
-        completes
+        let completes_quorum =
+            !proposal.has_quorum && proposal.tally.has_quorum(&self.configuration);
+        proposal.has_quorum |= completes_quorum;
+        completes_quorum
     }
 
     /// Removes the lowest slot in flight if it is chosen. Returns the slot and the time since it

@@ -28,7 +28,7 @@ pub(crate) struct Preparing {
     pub(crate) highest: BTreeMap<Slot, (Accepted, Value)>,
     /// The large values that each acceptor listed in its promise. The new leader sends that
     /// acceptor only their ids, because it already has the values.
-    pub(crate) held: BTreeSet<(NodeId, Slot, BatchId)>,
+    pub(crate) held_values: BTreeSet<(NodeId, Slot, BatchId)>,
 }
 
 /// Values above this size are considered large.
@@ -77,10 +77,12 @@ impl Preparing {
             // which case this candidacy will fail.
             let Some(value) = value else { continue };
             if value.len_bytes() > SMALL_VALUE_BYTES_MAX {
-                self.held.extend(value.batch_id().map(|id| (from, slot, id)));
+                self.held_values.extend(value.batch_id().map(|id| (from, slot, id)));
             }
-            let known = self.highest.get(&slot).map(|(held, _)| *held);
-            if known.is_none_or(|held| rule!(HighestBallotIsAdopted, accepted > held)) {
+            let known = self.highest.get(&slot).map(|(known_ballot, _)| *known_ballot);
+            if known
+                .is_none_or(|known_ballot| rule!(HighestBallotIsAdopted, accepted > known_ballot))
+            {
                 self.highest.insert(slot, (accepted, value));
             }
         }
@@ -97,16 +99,16 @@ impl Preparing {
         self.replies.keys().any(|node| *node != own)
     }
 
-    pub(crate) fn reached(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         let mut tally = Tally::default();
         for node in self.replies.keys().filter(|node| self.has_replied(**node)) {
             tally.add(*node);
         }
-        tally.reached(&self.configuration)
+        tally.has_quorum(&self.configuration)
     }
 
     /// Returns the value that the new leader must re-propose in `slot`.
-    pub(crate) fn reported(&self, slot: Slot) -> Option<&Value> {
+    pub(crate) fn reported_value(&self, slot: Slot) -> Option<&Value> {
         rule!(ReportedValuesAreAdopted, self.highest.get(&slot).map(|(_, value)| value))
     }
 

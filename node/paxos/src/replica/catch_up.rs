@@ -136,9 +136,9 @@ impl Replica {
     pub(super) fn request_configuration(&mut self, peer: NodeId) {
         let retry_interval_us = self.settings.timing.resend_us / 4;
         let last = self.catch_up.requested_configuration;
-        if last
-            .is_none_or(|(asked, at_us)| asked != peer || self.since_us(at_us) >= retry_interval_us)
-        {
+        if last.is_none_or(|(requested_peer, at_us)| {
+            requested_peer != peer || self.since_us(at_us) >= retry_interval_us
+        }) {
             self.catch_up.requested_configuration = Some((peer, self.now.mono_us));
             self.request_entries(peer);
         }

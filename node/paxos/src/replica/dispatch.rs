@@ -154,14 +154,14 @@ impl Replica {
             PrepareReply::Behind => return self.reply_behind(from, ballot),
         }
         let wall_ms = self.now.wall_ms;
-        let report = self.acceptor.report(from_slot, holds, limits);
-        let reported = report.iter().flat_map(|(_, _, entries)| entries);
+        let chunks = self.acceptor.promise_chunks(from_slot, holds, limits);
+        let reported = chunks.iter().flat_map(|(_, _, entries)| entries);
         let bytes = reported.flat_map(|entry| &entry.value).map(Value::len_bytes).sum();
         if from != self.settings.id {
             let sent = Sent::new(ballot, bytes, self.now.mono_us);
             self.election.peer_or_new(from).sent_promise = sent;
         }
-        for (from_slot, to_slot, entries) in report {
+        for (from_slot, to_slot, entries) in chunks {
             let promise =
                 Message::Promise { ballot, from_slot, to_slot, entries, first_unchosen, wall_ms };
             // Send the promise only once the promised ballot and all the entries that the promise
@@ -180,14 +180,14 @@ impl Replica {
             _ => false,
         };
         sent.is_some_and(|sent| sent.content == ballot && sent.is_in_transit(self.now.mono_us, 0))
-            || self.journal.holds_reply(candidate, is_promise)
+            || self.journal.has_withheld_reply(candidate, is_promise)
     }
 
     pub(super) fn on_promise(
         &mut self,
         from: NodeId,
         ballot: Ballot,
-        covers: (Slot, Option<Slot>),
+        slot_range: (Slot, Option<Slot>),
         entries: Vec<PromisedEntry>,
         wall_ms: u64,
     ) {
@@ -207,11 +207,11 @@ impl Replica {
             return;
         }
         let acceptor = &self.acceptor;
-        preparing.on_promise(from, covers, entries, wall_ms, |slot, ballot| {
+        preparing.on_promise(from, slot_range, entries, wall_ms, |slot, ballot| {
             let entry = acceptor.entry(slot)?;
             (entry.accepted == Accepted::Under(ballot)).then(|| entry.value.clone())
         });
-        if preparing.reached() {
+        if preparing.has_quorum() {
             self.become_leader();
         }
     }
@@ -230,7 +230,7 @@ impl Replica {
         if raised {
             self.on_promise_raised(ballot);
         }
-        let mut repeated = false;
+        let mut is_reply_pending = false;
         match reply {
             AcceptReply::Reject => return self.reject(from, ballot),
             AcceptReply::Behind => return self.reply_behind(from, ballot),
@@ -245,7 +245,7 @@ impl Replica {
                     matches!(message, Message::Accepted { ballot: held, slot: at, .. }
                         if (*held, *at) == (ballot, slot))
                 };
-                repeated = self.journal.holds_reply(from, is_same_reply);
+                is_reply_pending = self.journal.has_withheld_reply(from, is_same_reply);
             }
         }
         if raised {
@@ -257,7 +257,7 @@ impl Replica {
             self.on_chosen_below(ballot, chosen_below);
             self.deliver_chosen();
         }
-        if repeated {
+        if is_reply_pending {
             return;
         }
         let first_unchosen = self.learner.first_unchosen;
@@ -347,7 +347,7 @@ impl Replica {
             return self.reject(from, ballot);
         }
         // This may be the first message for `ballot`. Promising a higher ballot is always safe.
-        if self.acceptor.raise(ballot) {
+        if self.acceptor.raise_promise(ballot) {
             self.record_promise(ballot);
         }
         self.election.on_leader_message(ballot, self.now.mono_us);

@@ -18,10 +18,10 @@ impl Replica {
     /// waiting for an fsync are evicted only by a later call.
     pub fn evict(&mut self, applied_below: Slot, tail_bytes: u64, output: &mut Output) {
         let applied_below = applied_below.min(self.learner.first_unchosen);
-        let wanted = self.acceptor.start_of_tail(applied_below, tail_bytes);
+        let tail_start = self.acceptor.start_of_tail(applied_below, tail_bytes);
         // Journal the fact that these slots are chosen. Otherwise a restart would have to reload
         // their entries into memory.
-        if wanted > self.journal.chosen_below {
+        if tail_start > self.journal.chosen_below {
             self.record_chosen(output);
         }
         // Evict only entries whose journal records are durable. Before the fsync, a journal read
@@ -31,7 +31,7 @@ impl Replica {
             return;
         }
         self.journal.evictable = (self.journal.written, self.journal.chosen_below);
-        let below = wanted.min(evictable_below);
+        let below = tail_start.min(evictable_below);
         if below > Slot::FIRST {
             let bytes = self.log_memory_bytes() - self.acceptor.memory_from(below);
             self.acceptor.trim(below);

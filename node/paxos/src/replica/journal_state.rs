@@ -77,7 +77,11 @@ impl JournalState {
     /// True if a reply to node `to` is already waiting for an fsync, so that a second one is
     /// unnecessary. That node may resend its request many times while the local disk is stalled
     /// (PITFALLS 44).
-    pub(super) fn holds_reply(&self, to: NodeId, is_reply: impl Fn(&Message) -> bool) -> bool {
+    pub(super) fn has_withheld_reply(
+        &self,
+        to: NodeId,
+        is_reply: impl Fn(&Message) -> bool,
+    ) -> bool {
         self.withheld.iter().any(|withheld| withheld.to == to && is_reply(&withheld.message))
     }
 

@@ -110,7 +110,7 @@ impl Replica {
             return;
         }
         let now_us = self.now.mono_us;
-        let better = self.election.better_connected(now_us);
+        let better = self.election.better_connected_peers(now_us);
         let better = Vec::from_iter(better.filter(|(_, node)| self.configuration.is_voter(*node)));
         if better.is_empty() {
             self.election.better_connected_since_us = None;
@@ -119,8 +119,8 @@ impl Replica {
         // Keep the timer running even if the better-connected voter lags. Under load, every
         // follower frequently lags for a moment, which would keep resetting the timer.
         let since_us = *self.election.better_connected_since_us.get_or_insert(now_us);
-        let able = better.into_iter().filter(|(_, node)| self.could_lead(*node).is_ok());
-        if let Some((_, to)) = able.max()
+        let eligible = better.into_iter().filter(|(_, node)| self.check_successor(*node).is_ok());
+        if let Some((_, to)) = eligible.max()
             && rule!(BetterConnectedNodeLeads, now_us >= since_us + BETTER_CONNECTED_DELAY_US)
         {
             self.election.better_connected_since_us = None;
@@ -146,7 +146,7 @@ impl Replica {
             return;
         }
         let faster = self.election.faster_peers(self.now.mono_us);
-        let fastest = faster.filter(|(_, node)| self.could_lead(*node).is_ok()).min();
+        let fastest = faster.filter(|(_, node)| self.check_successor(*node).is_ok()).min();
         if let Some((successor_us, to)) = fastest
             && let Some(own_us) = self.quorum_round_trip_us()
             && (!leads || self.begin_transfer(Some(to)).is_ok())
@@ -181,7 +181,7 @@ impl Replica {
             return Err(TransferRejection::ChangeUnderWay);
         }
         let to = match to {
-            Some(to) => self.could_lead(to).map(|_| to)?,
+            Some(to) => self.check_successor(to).map(|_| to)?,
             None => self.best_successor().ok_or(TransferRejection::NoEligibleSuccessor)?,
         };
         let deadline_us = self.now.mono_us + self.settings.timing.phase1_us;
@@ -202,7 +202,7 @@ impl Replica {
     }
 
     /// Returns how many slots `to` is missing, or the reason why it cannot become leader now.
-    fn could_lead(&self, to: NodeId) -> Result<u64, TransferRejection> {
+    fn check_successor(&self, to: NodeId) -> Result<u64, TransferRejection> {
         if to == self.settings.id {
             return Err(TransferRejection::LeadsAlready);
         }
@@ -247,13 +247,13 @@ impl Replica {
     /// Returns the best successor: the voter with the highest priority, with ties broken by the
     /// fewest missing slots. Previous leaders that resigned for being slow rank last.
     fn best_successor(&self) -> Option<NodeId> {
-        let able = self.configuration.voters().filter_map(|node| {
-            let lag_slots = self.could_lead(node).ok()?;
+        let eligible = self.configuration.voters().filter_map(|node| {
+            let lag_slots = self.check_successor(node).ok()?;
             let heartbeat = &self.election.peers.get(&node)?.heartbeat;
             let rank = (heartbeat.pace != Pace::Resigned, heartbeat.priority);
             Some((rank, std::cmp::Reverse(lag_slots), node))
         });
-        able.max().map(|(_, _, node)| node)
+        eligible.max().map(|(_, _, node)| node)
     }
 
     pub(super) fn continue_transfer(&mut self) {
@@ -332,7 +332,7 @@ impl Replica {
     /// become leader now.
     pub(super) fn announce_new_leader(&mut self, peer: NodeId) {
         if let Some(released @ Released { ballot, to: None, .. }) = self.released
-            && self.could_lead(peer).is_ok()
+            && self.check_successor(peer).is_ok()
         {
             let sent_us = self.now.mono_us;
             self.released = Some(Released { to: Some(peer), sent_us, ..released });

@@ -34,10 +34,10 @@ impl Replica {
     /// the previous configuration's lease length. During that grace period, this leader does not
     /// step down for lack of a lease.
     pub(super) fn begin_lease(&mut self, ballot: Ballot) {
-        let of =
+        let terms_of =
             |previous: &Configuration| previous.lease_terms.unwrap_or(self.settings.lease_terms);
         let previous_us =
-            self.membership.previous.as_ref().map_or(0, |previous| of(previous).lease_us);
+            self.membership.previous.as_ref().map_or(0, |previous| terms_of(previous).lease_us);
         let own_us = self.grant_us();
         let grace_us = if own_us == 0 { 0 } else { own_us.max(previous_us) };
         self.leases.holder.begin(ballot, self.lease_terms(), grace_us, self.now.mono_us);
@@ -65,7 +65,8 @@ impl Replica {
         {
             return;
         }
-        if ballot > self.acceptor.promised && rule!(GrantNeedsPromise, self.acceptor.raise(ballot))
+        if ballot > self.acceptor.promised
+            && rule!(GrantNeedsPromise, self.acceptor.raise_promise(ballot))
         {
             self.record_promise(ballot);
         }
@@ -95,12 +96,12 @@ impl Replica {
 
     /// Processes the queued messages that are no longer blocked by a lease grant. Also starts this
     /// node's own candidacy if it was waiting for the grant to expire.
-    pub(super) fn take_queued(&mut self) {
+    pub(super) fn process_unblocked(&mut self) {
         while let Some((from, message)) = self.leases.granter.take_unblocked(self.now.mono_us) {
             self.dispatch(from, message);
         }
-        if self.leases.granter.candidacy_waits && !self.candidacy_must_wait() {
-            self.leases.granter.candidacy_waits = false;
+        if self.leases.granter.has_pending_candidacy && !self.candidacy_must_wait() {
+            self.leases.granter.has_pending_candidacy = false;
             let has_leader =
                 self.proposer.ballot().is_some() || self.working_leader(self.now).is_some();
             if !has_leader && self.is_voter() {
@@ -145,9 +146,9 @@ impl Replica {
             instead_of = self.membership.previous.as_ref().unwrap_or(&self.configuration)
         );
         let holder = &mut self.leases.holder;
-        let held = holder.remaining_us(self.now.mono_us) > 0;
+        let had_lease = holder.remaining_us(self.now.mono_us) > 0;
         holder.on_grant(from, (sequence, sent_us), length_us, configuration);
-        if !held && holder.remaining_us(self.now.mono_us) > 0 {
+        if !had_lease && holder.remaining_us(self.now.mono_us) > 0 {
             self.output.notes.push(Note::Leased { ballot: leading });
         }
     }

@@ -76,9 +76,9 @@ impl Replica {
                 Change::Settings(_) => {
                     let lease_terms = Some(replica.lease_terms());
                     Configuration { lease_terms, ..replica.configuration.clone() }
-                        .changed(change)?
+                        .with_change(change)?
                 }
-                _ => replica.configuration.changed(change)?,
+                _ => replica.configuration.with_change(change)?,
             };
             replica.check_settings(change, &next)?;
             replica.check_new_quorum(&next)?;
@@ -105,8 +105,8 @@ impl Replica {
                 true => Some(self.settings.store_version_newest),
                 false => self.membership.store_version(node),
             };
-            let supports = newest.is_some_and(|newest| newest >= store_version);
-            if rule!(MembersSupportStoreVersion, !supports) {
+            let is_supported = newest.is_some_and(|newest| newest >= store_version);
+            if rule!(MembersSupportStoreVersion, !is_supported) {
                 return Err(ChangeRejection::UnsupportedStoreVersion {
                     node,
                     newest,
@@ -246,11 +246,11 @@ impl Replica {
     fn end_outdated_ballot(&mut self) {
         let Some(ballot) = self.proposer.ballot() else { return };
         let is_outdated = ballot.configuration < self.configuration.number;
-        let ends = match self.leading() {
+        let must_end = match self.leading() {
             Some(_) => rule!(ConfigurationEndsLeadership, is_outdated),
             None => rule!(ConfigurationEndsCandidacy, is_outdated),
         };
-        if ends {
+        if must_end {
             if self.proposer.has_votes_of_others(self.settings.id) {
                 self.output.notes.push(Note::TallyVoided { ballot });
             }

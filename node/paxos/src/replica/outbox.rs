@@ -21,7 +21,7 @@ impl Replica {
                 self.send(to, message);
             }
         }
-        self.take_queued();
+        self.process_unblocked();
         while let Some(reads) = self.read_index.take_confirmed(&self.configuration) {
             for (requester, slot) in reads {
                 self.reply_to_read(requester, Some(slot));
@@ -105,7 +105,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn others(&self) -> Vec<NodeId> {
+    pub(super) fn other_members(&self) -> Vec<NodeId> {
         self.configuration.members.keys().copied().filter(|id| *id != self.settings.id).collect()
     }
 }

@@ -47,7 +47,7 @@ impl Replica {
             self.leases.granter.release(released);
         }
         if self.candidacy_must_wait() {
-            if !std::mem::replace(&mut self.leases.granter.candidacy_waits, true) {
+            if !std::mem::replace(&mut self.leases.granter.has_pending_candidacy, true) {
                 self.output.notes.push(Note::Queued { ballot });
             }
             return;
@@ -70,7 +70,12 @@ impl Replica {
             ..Preparing::default()
         });
         self.output.notes.push(Note::Preparing { ballot });
-        self.on_prepare(own, ballot, from_slot, &self.acceptor.holds(from_slot));
+        self.on_prepare(
+            own,
+            ballot,
+            from_slot,
+            &self.acceptor.unchosen_slots_and_ballots(from_slot),
+        );
         self.send_prepares();
     }
 
@@ -82,7 +87,7 @@ impl Replica {
         let is_silent = |node: &NodeId| *node != ballot.node && !preparing.has_replied(*node);
         let members = preparing.configuration.members.keys().copied();
         let silent: Vec<NodeId> = members.filter(is_silent).collect();
-        let holds = self.acceptor.holds(from_slot);
+        let holds = self.acceptor.unchosen_slots_and_ballots(from_slot);
         for peer in silent {
             let holds = holds.clone();
             let after = rule!(PrepareWaitsForSync, self.journal.promised_at);
@@ -171,7 +176,7 @@ impl Replica {
             // as chosen.
             let known =
                 self.acceptor.entry(slot).filter(|entry| entry.accepted == Accepted::Chosen);
-            let value = known.map(|entry| &entry.value).or_else(|| preparing.reported(slot));
+            let value = known.map(|entry| &entry.value).or_else(|| preparing.reported_value(slot));
             let Some(value) = value.cloned() else {
                 noops += 1;
                 rule!(GapsAreFilled, self.propose_value(slot, Value::Noop));
@@ -187,11 +192,16 @@ impl Replica {
             let has_space =
                 |peer| self.election.peers.get(&peer).is_none_or(|peer| !peer.heartbeat.full);
             let holds = |peer: &NodeId| {
-                value.batch_id().is_some_and(|id| preparing.held.contains(&(*peer, slot, id)))
+                value
+                    .batch_id()
+                    .is_some_and(|id| preparing.held_values.contains(&(*peer, slot, id)))
             };
-            let holders: Vec<NodeId> =
-                self.others().into_iter().filter(|peer| holds(peer) && has_space(*peer)).collect();
-            self.propose_held(slot, value, &holders);
+            let holders: Vec<NodeId> = self
+                .other_members()
+                .into_iter()
+                .filter(|peer| holds(peer) && has_space(*peer))
+                .collect();
+            self.propose_with_holders(slot, value, &holders);
             // If the value is a new configuration, propose nothing above it, because this leader's
             // ballot ends once that configuration is chosen.
             let is_new = configuration > self.configuration.number;
@@ -218,18 +228,18 @@ impl Replica {
 
     /// Proposes `value` in `slot` (phase 2a). The Accepts are sent before this node's own fsync.
     pub(super) fn propose_value(&mut self, slot: Slot, value: Value) {
-        self.propose_held(slot, value, &[]);
+        self.propose_with_holders(slot, value, &[]);
     }
 
     /// Like `propose_value`, but sends only the value's id to the peers in `holders`, which already
     /// have the value.
-    fn propose_held(&mut self, slot: Slot, value: Value, holders: &[NodeId]) {
+    fn propose_with_holders(&mut self, slot: Slot, value: Value, holders: &[NodeId]) {
         let leading = self.proposer.leading_mut().expect("only a leader proposes");
         leading.propose(slot, value.clone(), self.now.mono_us);
         let ballot = leading.ballot;
         let chosen_below =
             rule!(ChosenBelowNeedsQuorum, leading.chosen_below, instead_of = slot.next());
-        for peer in self.others() {
+        for peer in self.other_members() {
             let message = match value.batch_id().filter(|_| holders.contains(&peer)) {
                 Some(id) => Message::AcceptHeld { ballot, slot, id },
                 None => Message::Accept { ballot, slot, value: value.clone(), chosen_below },
@@ -279,7 +289,7 @@ impl Replica {
         let Some(leading) = self.proposer.leading() else { return };
         let (ballot, next_slot) = (leading.ballot, leading.next_slot);
         if let Some(round) = self.read_index.start(ballot.node, next_slot, self.now.mono_us) {
-            for peer in self.others() {
+            for peer in self.other_members() {
                 self.send(peer, Message::Confirm { ballot, round });
             }
         }

@@ -151,10 +151,10 @@ impl Replica {
         };
         let chosen: Vec<(Slot, &Value)> = match message {
             Message::Accept { ballot, slot, value, .. } => {
-                let is_held = self.acceptor.entry(*slot).is_some_and(|entry| {
+                let is_already_stored = self.acceptor.entry(*slot).is_some_and(|entry| {
                     [Accepted::Chosen, Accepted::Under(*ballot)].contains(&entry.accepted)
                 });
-                return if is_held { Vec::new() } else { vec![value] };
+                return if is_already_stored { Vec::new() } else { vec![value] };
             }
             Message::Chosen { first, values } => (first.0..).map(Slot).zip(values).collect(),
             Message::Promise { entries, .. } => {
@@ -290,7 +290,7 @@ impl Replica {
                 can_accept: peer.heartbeat.can_accept,
             }
         };
-        self.others().into_iter().map(view).collect()
+        self.other_members().into_iter().map(view).collect()
     }
 
     /// For the model checker: hashes all state that determines how this replica reacts to messages,
@@ -326,8 +326,9 @@ impl Replica {
         // node's promise, or this node has a pending candidacy. Otherwise the next heartbeat from
         // any leader overwrites that state.
         let promised = self.acceptor.promised;
-        let matters = |ballot: Ballot| ballot > promised || self.leases.granter.candidacy_waits;
-        self.election.followed().filter(|(_, ballot)| matters(*ballot)).hash(hasher);
+        let is_relevant =
+            |ballot: Ballot| ballot > promised || self.leases.granter.has_pending_candidacy;
+        self.election.followed().filter(|(_, ballot)| is_relevant(*ballot)).hash(hasher);
         self.released.map(|released| (released.ballot, released.to)).hash(hasher);
         if let Some(leading) = self.proposer.leading() {
             self.election.heartbeats.hash_ages(now.mono_us, self.grant_us(), hasher);

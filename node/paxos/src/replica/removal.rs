@@ -34,14 +34,14 @@ impl Replica {
     /// learned of a chosen slot above the configuration change, which would confirm the removal.
     pub(super) fn announce_removal(&mut self) {
         let since_us = self.since_us(self.membership.removal.announced_us);
-        if !self.waits_for_removal() || since_us < self.settings.timing.resend_us {
+        if !self.is_removal_pending() || since_us < self.settings.timing.resend_us {
             return;
         }
         self.membership.removal.announced_us = self.now.mono_us;
         if self.report_removal() {
             return;
         }
-        for member in self.others() {
+        for member in self.other_members() {
             // An empty `Chosen` message carries no entries. It only prompts the member to reply
             // with `Learned`.
             let first = self.configuration.slot.next();
@@ -52,7 +52,7 @@ impl Replica {
     /// Handles a peer's `Learned` reply while this node waits for its own removal to be confirmed.
     /// The peer has all slots below `first_unchosen` on disk.
     pub(super) fn on_removal_known(&mut self, from: NodeId, first_unchosen: Slot) {
-        if !self.waits_for_removal() {
+        if !self.is_removal_pending() {
             return;
         }
         if first_unchosen <= self.configuration.slot {
@@ -65,7 +65,7 @@ impl Replica {
         self.report_removal();
     }
 
-    fn waits_for_removal(&self) -> bool {
+    fn is_removal_pending(&self) -> bool {
         self.is_removed() && !self.membership.removal.is_reported
     }
 
@@ -79,7 +79,7 @@ impl Replica {
         // new voters accepted that slot, and each of them had made the change durable first. This
         // matters because those voters may since have been removed too, and may never reply.
         let is_later_slot_chosen = removal.chosen_below > self.configuration.slot.next();
-        let is_known = removal.confirmed_by.reached(&self.configuration)
+        let is_known = removal.confirmed_by.has_quorum(&self.configuration)
             || rule!(LaterSlotConfirmsRemoval, is_later_slot_chosen);
         if !required!(RemovalWaitsForQuorum, is_known) || self.released.is_some() {
             return false;

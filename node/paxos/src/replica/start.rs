@@ -48,16 +48,16 @@ impl Default for OnDisk {
 }
 
 #[derive(Default)]
-struct Replayed {
+struct ReplayedState {
     promised: Ballot,
     entries: BTreeMap<Slot, Entry>,
     trimmed_below: Slot,
     configuration: Option<Configuration>,
 }
 
-impl Replayed {
-    fn new(records: Vec<Record>) -> Replayed {
-        let mut replayed = Replayed { trimmed_below: Slot::FIRST, ..Replayed::default() };
+impl ReplayedState {
+    fn new(records: Vec<Record>) -> ReplayedState {
+        let mut replayed = ReplayedState { trimmed_below: Slot::FIRST, ..ReplayedState::default() };
         records.into_iter().for_each(|record| replayed.replay(record));
         replayed
     }
@@ -81,8 +81,8 @@ impl Replayed {
             }
             Record::TrimmedBelow(below) => self.trimmed_below = self.trimmed_below.max(below),
             Record::Configuration(known) => {
-                let held = self.configuration.as_ref().map(|held| held.number);
-                if held.is_none_or(|held| known.number > held) {
+                let current = self.configuration.as_ref().map(|current| current.number);
+                if current.is_none_or(|current| known.number > current) {
                     self.configuration = Some(known);
                 }
             }
@@ -124,7 +124,7 @@ impl Replica {
         output: &mut Output,
     ) -> Replica {
         let snapshot_below = on_disk.snapshot_below;
-        let mut replayed = Replayed::new(on_disk.records);
+        let mut replayed = ReplayedState::new(on_disk.records);
         let (promised, trimmed_below) = (replayed.promised, replayed.trimmed_below);
         let recorded = replayed.configuration.take();
         let recorded_number = recorded.as_ref().map_or(0, |recorded| recorded.number);

@@ -115,7 +115,7 @@ impl Replica {
     /// Resends messages that have no reply yet, and times out phase 1 and read rounds.
     pub(super) fn resend_unacknowledged(&mut self) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
-        let others = self.others();
+        let others = self.other_members();
         let awaits_promises = self.awaits_promises();
         match &mut self.proposer {
             Proposer::Following => {}
@@ -158,7 +158,7 @@ impl Replica {
             return;
         }
         let sequence = self.election.heartbeats.next_sequence(self.now.mono_us);
-        for peer in self.others() {
+        for peer in self.other_members() {
             let message = self.heartbeat(peer, sequence);
             self.send(peer, message);
         }

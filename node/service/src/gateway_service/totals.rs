@@ -15,8 +15,8 @@ impl Totals {
     /// process. Counts from before the first output are omitted, because Prometheus would mistake
     /// them for new events.
     pub(super) fn add_increases(&mut self, before: &str, now: &str) {
-        let before = BTreeMap::from_iter(before.lines().filter_map(sample));
-        for (series, value) in now.lines().filter_map(sample) {
+        let before = BTreeMap::from_iter(before.lines().filter_map(parse_sample));
+        for (series, value) in now.lines().filter_map(parse_sample) {
             let name = series.split('{').next();
             let is_counter =
                 TABLE.iter().any(|it| Some(it.name) == name && matches!(it.kind, Kind::Counter));
@@ -28,7 +28,7 @@ impl Totals {
 
     /// Sums the client gauges across the other gateway processes' `/metrics` outputs.
     pub(super) fn set_gauges<'a>(&mut self, outputs: impl Iterator<Item = &'a str>) {
-        let samples = Vec::from_iter(outputs.flat_map(str::lines).filter_map(sample));
+        let samples = Vec::from_iter(outputs.flat_map(str::lines).filter_map(parse_sample));
         for name in [CLIENTS.name, REROUTING_CLIENTS.name] {
             let matching = samples.iter().filter(|(series, _)| *series == name);
             self.0.insert(name.to_owned(), matching.map(|(_, value)| value).sum());
@@ -37,7 +37,7 @@ impl Totals {
 
     pub(super) fn add_to(&self, own_metrics: &str) -> String {
         let total = |line| {
-            let (series, own) = sample(line)?;
+            let (series, own) = parse_sample(line)?;
             Some(format!("{series} {}\n", own + self.0.get(series)?))
         };
         own_metrics.lines().map(|line| total(line).unwrap_or_else(|| format!("{line}\n"))).collect()
@@ -45,7 +45,7 @@ impl Totals {
 }
 
 /// Splits a line of `/metrics` output into its series and value.
-fn sample(line: &str) -> Option<(&str, f64)> {
+fn parse_sample(line: &str) -> Option<(&str, f64)> {
     let (series, value) = line.rsplit_once(' ')?;
     Some((series, value.parse().ok()?))
 }

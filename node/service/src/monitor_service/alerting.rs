@@ -40,7 +40,7 @@ pub(super) struct Alerting {
     /// This monitor's own Alertmanager, if it is installed on the host.
     own: Option<Alertmanager>,
     /// The receivers that were last written to the Alertmanager configuration.
-    written: Option<Resolved>,
+    written_config: Option<Resolved>,
     needs_reload: bool,
     to_receivers: Failures,
     to_alertmanagers: Failures,
@@ -50,18 +50,18 @@ pub(super) struct Alerting {
 
 impl Alerting {
     pub(super) fn new(
-        all: &Settings,
+        service_settings: &Settings,
         own: &MonitorSettings,
         access_file: &Path,
         has_alertmanager: bool,
     ) -> Alerting {
         Alerting {
-            cluster: all.cluster.clone(),
-            dir: all.data_dir.clone(),
+            cluster: service_settings.cluster.clone(),
+            dir: service_settings.data_dir.clone(),
             access_file: access_file.to_owned(),
             settings: own.clone(),
             own: has_alertmanager.then(|| own.alertmanager.into()),
-            written: None,
+            written_config: None,
             needs_reload: false,
             to_receivers: Failures::default(),
             to_alertmanagers: Failures::default(),
@@ -78,11 +78,11 @@ impl Alerting {
     pub(super) fn write_config(&mut self, access: &Access) -> Result<()> {
         let resolved = resolve(access, &self.access_file)?;
         let text = resolved.alertmanager_config.clone();
-        let is_new = self.written.as_ref().is_none_or(|it| it.alertmanager_config != text);
+        let is_new = self.written_config.as_ref().is_none_or(|it| it.alertmanager_config != text);
         monitor::write(&self.dir, &[File { path: ALERTMANAGER_CONFIG.to_owned(), text }])
             .context("cannot write the Alertmanager configuration")?;
         self.needs_reload |= is_new;
-        self.written = Some(resolved);
+        self.written_config = Some(resolved);
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Alerting {
             let reloaded = web::post(own.url("/-/reload"), String::new()).await;
             reloaded.context("alertmanager rejected its new configuration")?;
             self.needs_reload = false;
-            self.to_receivers.forget();
+            self.to_receivers.clear_failing();
         }
         Ok(())
     }
@@ -132,7 +132,7 @@ impl Alerting {
         status: &AlertStatus,
         sees_nodes: bool,
     ) -> Option<String> {
-        let url = self.written.as_ref()?.heartbeat_url.clone()?;
+        let url = self.written_config.as_ref()?.heartbeat_url.clone()?;
         if !sees_nodes {
             return Some("Prometheus has no current samples".to_owned());
         }

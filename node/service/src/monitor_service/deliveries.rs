@@ -14,8 +14,8 @@ pub(super) type Counters = BTreeMap<String, Attempts>;
 /// Parses delivery counters from Alertmanager's `/metrics` output, which aggregates all receivers
 /// of the same kind.
 pub(super) fn of_alertmanager(metrics: &str) -> Counters {
-    let all = "alertmanager_notification_requests_total";
-    counters(metrics, all, "alertmanager_notification_requests_failed_total")
+    let total_metric = "alertmanager_notification_requests_total";
+    counters(metrics, total_metric, "alertmanager_notification_requests_failed_total")
 }
 
 /// Parses delivery counters from Prometheus's `/metrics` output, keyed by Alertmanager URL.
@@ -32,13 +32,13 @@ pub(super) fn has_integrations(metrics: &str) -> bool {
     series(metrics, "alertmanager_integrations").any(|(_, count)| count > 0)
 }
 
-fn counters(metrics: &str, all: &str, failed: &str) -> Counters {
+fn counters(metrics: &str, total_metric: &str, failed: &str) -> Counters {
     let failed = BTreeMap::from_iter(series(metrics, failed));
-    let of_receiver = |(name, count): (&str, u64)| {
+    let receiver_attempts = |(name, count): (&str, u64)| {
         let failed = failed.get(name).copied().unwrap_or(0);
         (name.to_owned(), Attempts { succeeded: count.saturating_sub(failed), failed })
     };
-    series(metrics, all).map(of_receiver).collect()
+    series(metrics, total_metric).map(receiver_attempts).collect()
 }
 
 /// Returns the first label value and the sample value for each of `metric`'s series.
@@ -62,9 +62,9 @@ impl Failures {
         for (name, now) in &counters {
             // Use the previous values only if no counter decreased. The counters are reset when
             // Alertmanager or Prometheus restarts.
-            let continues =
+            let was_not_reset =
                 |it: &&Attempts| it.failed <= now.failed && it.succeeded <= now.succeeded;
-            let before = self.counters.get(name).filter(continues).copied().unwrap_or_default();
+            let before = self.counters.get(name).filter(was_not_reset).copied().unwrap_or_default();
             let failed = now.failed - before.failed;
             let succeeded = now.succeeded - before.succeeded;
             // Equal numbers of failures and successes mean that a retry succeeded, so the receiver
@@ -79,7 +79,7 @@ impl Failures {
     }
 
     /// Clears the failure state. Call this when the receivers have changed.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear_failing(&mut self) {
         self.failing.clear();
     }
 
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn receiver_stays_failing_until_its_next_success_even_across_a_restart() {
         let mut failures = Failures::default();
-        for (all, failed, is_failing) in [
+        for (total_metric, failed, is_failing) in [
             (0, 0, false),
             (2, 1, false),
             (3, 2, true),
@@ -111,9 +111,13 @@ mod tests {
         ] {
             failures.update(of_alertmanager(&format!(
                 "alertmanager_notification_requests_failed_total{{integration=\"slack\"}} {failed}\n\
-                 alertmanager_notification_requests_total{{integration=\"slack\"}} {all}\n"
+                 alertmanager_notification_requests_total{{integration=\"slack\"}} {total_metric}\n"
             )));
-            assert_eq!(failures.failing().contains("slack"), is_failing, "{failed} of {all}");
+            assert_eq!(
+                failures.failing().contains("slack"),
+                is_failing,
+                "{failed} of {total_metric}"
+            );
         }
     }
 }

@@ -22,14 +22,14 @@ pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     let age_max = (2 * settings.scrape_interval + Duration::from_secs(5)).as_secs();
     let current = |series: &str| format!("time() - timestamp({series}) < {age_max}");
     let (scraped, recorded) = (current("up"), current("cluster:up:sum"));
-    let works = format!("{recorded} and on (cluster) {scraped}");
+    let health_query = format!("{recorded} and on (cluster) {scraped}");
     // Require samples as well as `up`: a node that denies this host access to its metrics still has
     // `up == 1`, but returns no samples.
-    let read = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
+    let targets_query = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
     let critical = current("ALERTS{severity='critical',alertstate='firing'}");
     Some(Samples {
-        are_current: !query(settings, &works, "cluster").await?.is_empty(),
-        scraped_targets: query(settings, &read, "instance").await?,
+        are_current: !query(settings, &health_query, "cluster").await?.is_empty(),
+        scraped_targets: query(settings, &targets_query, "instance").await?,
         critical_alerts: query(settings, &critical, "alertname").await?,
     })
 }

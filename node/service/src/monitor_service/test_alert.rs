@@ -24,7 +24,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 pub(crate) async fn send(
     runner: &Runner,
     settings: &MonitorSettings,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Vec<Delivery>> {
     // Give the running monitor time to load the secrets from the last `paxosctl up`.
     sleep(2 * MonitorService::POLL_INTERVAL).await;
@@ -44,7 +44,7 @@ pub(crate) async fn send(
         return Ok(results);
     }
     let own = Alertmanager::from(settings.alertmanager);
-    let attempts = send_and_track(&own, &alert, &expected, within).await?;
+    let attempts = send_and_track(&own, &alert, &expected, timeout).await?;
     let error = runner.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
     for (receiver, attempts) in attempts {
         // Report email only as forwarded, not as delivered: older Alertmanagers report success even
@@ -61,7 +61,7 @@ pub(crate) async fn send(
             // one of which works.
             Attempts { succeeded: 1.., .. } if !expected.is_empty() => success,
             Attempts { failed: 0, .. } => {
-                DeliveryOutcome::Failed { reason: format!("no response within {within:?}") }
+                DeliveryOutcome::Failed { reason: format!("no response within {timeout:?}") }
             }
             Attempts { .. } => {
                 let error = error.as_deref().unwrap_or("none");
@@ -79,7 +79,7 @@ async fn send_and_track(
     alertmanager: &Alertmanager,
     alert: &Value,
     expected: &[&str],
-    within: Duration,
+    timeout: Duration,
 ) -> Result<BTreeMap<String, Attempts>> {
     let read =
         async || web::get(alertmanager.url("/metrics")).await.context("cannot query Alertmanager");
@@ -88,9 +88,9 @@ async fn send_and_track(
         return Ok(BTreeMap::new());
     }
     let before = deliveries::of_alertmanager(&metrics);
-    direct_alerts::send(alertmanager, alert, within + SETTLE_TIME).await?;
+    direct_alerts::send(alertmanager, alert, timeout + SETTLE_TIME).await?;
     ensure_not_muted(alertmanager, alert).await?;
-    let mut deadline = Instant::now() + within;
+    let mut deadline = Instant::now() + timeout;
     let mut attempts = BTreeMap::new();
     while Instant::now() < deadline {
         sleep(Duration::from_millis(250)).await;
@@ -107,7 +107,7 @@ async fn send_and_track(
     }
     ensure!(
         !attempts.is_empty(),
-        "no receiver responded within {within:?}: check the routes of `alertmanager_config`, or \
+        "no receiver responded within {timeout:?}: check the routes of `alertmanager_config`, or \
          raise --within above their group_wait and group_interval"
     );
     Ok(attempts)

@@ -41,7 +41,7 @@ impl ConsensusThread {
                 Change::Voters(ids.collect::<Result<_, _>>()?)
             }
             MemberChange::Move { member, to } => {
-                let to = addresses(&to)?;
+                let to = parse_addresses(&to)?;
                 let node = self.member_id(&member)?;
                 next.members.entry(node).and_modify(|member| member.peer_address = to.peer.clone());
                 self.connections.check_members(&next)?;
@@ -67,7 +67,9 @@ impl ConsensusThread {
 
 /// Accepts only addresses that are valid in `members.toml`, because `member export` writes that
 /// format.
-fn addresses(admin::Addresses { peer, client, http }: &admin::Addresses) -> Result<Addresses> {
+fn parse_addresses(
+    admin::Addresses { peer, client, http }: &admin::Addresses,
+) -> Result<Addresses> {
     let address = |text: &str| {
         validate::endpoint(text).map_err(|_| anyhow!("the address `{text}` is not host:port"))
     };
@@ -77,7 +79,7 @@ fn addresses(admin::Addresses { peer, client, http }: &admin::Addresses) -> Resu
 /// Validates a node from an admin request, and converts it to a learner.
 fn new_member(node: admin::Node) -> Result<(NodeId, Member)> {
     let admin::Node { id, name, incarnation, public_key: key, .. } = node;
-    let Addresses { peer, client, http } = addresses(&node.addresses)?;
+    let Addresses { peer, client, http } = parse_addresses(&node.addresses)?;
     let member = Member {
         name,
         role: Role::Learner,

@@ -40,7 +40,7 @@ impl Batches {
     /// Returns the write that is currently being split across batches; other long writes wait for
     /// it. Returns `None` if it was rejected or its connection closed in the meantime.
     pub(in crate::data) fn long_writer(&self, clients: &ClientTable) -> Option<RequestId> {
-        self.long_write.map(|write| write.request).filter(|id| clients.holds_first(*id))
+        self.long_write.map(|write| write.request).filter(|id| clients.is_first_held(*id))
     }
 
     /// Adds the `encoded` write to the open batch, or only its next part if it is larger than a

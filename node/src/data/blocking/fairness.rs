@@ -11,12 +11,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::NodeId;
-use store::commands::Awaited;
+use store::commands::AwaitedKey;
 
 /// How long a node delays its own pop to let another node go first, as a multiple of its write
 /// latency. The result is clamped to the bounds below. The delay thus adapts to slow links and busy
 /// machines.
-const DELAY_WRITES: u64 = 3;
+const DELAY_LATENCY_FACTOR: u64 = 3;
 const DELAY_US_MIN: u64 = 10_000;
 const DELAY_US_MAX: u64 = 250_000;
 /// Maximum number of *losers* (nodes whose last pop found a key empty) to remember. At this limit,
@@ -32,20 +32,25 @@ pub(super) enum Origin {
 
 #[derive(Debug, Default)]
 pub(super) struct Fairness {
-    losers: BTreeSet<(Awaited, Origin)>,
+    losers: BTreeSet<(AwaitedKey, Origin)>,
     /// Keys for which waking the waiters is delayed, each with the time at which the delay expires.
-    delays: BTreeMap<Awaited, u64>,
+    delays: BTreeMap<AwaitedKey, u64>,
 }
 
 impl Fairness {
-    /// Records whether a node's pop found the key empty (`has_lost`). Call this for each key of an
-    /// applied pop. Returns true if the key's waiters no longer have to wait for another node's
-    /// turn.
-    pub(super) fn note_pop(&mut self, awaited: Awaited, origin: Origin, has_lost: bool) -> bool {
+    /// Records whether a node's pop found the key empty (`found_nothing`). Call this for each key
+    /// of an applied pop. Returns true if the key's waiters no longer have to wait for another
+    /// node's turn.
+    pub(super) fn note_pop(
+        &mut self,
+        awaited: AwaitedKey,
+        origin: Origin,
+        found_nothing: bool,
+    ) -> bool {
         if self.losers.len() >= LOSERS_MAX {
             self.forget_losers();
         }
-        if has_lost {
+        if found_nothing {
             self.losers.insert((awaited, origin));
         } else if !self.losers.remove(&(awaited, origin)) {
             return false;
@@ -54,14 +59,20 @@ impl Fairness {
     }
 
     /// Call this when a key has elements for sleeping commands. Returns true if the commands must
-    /// keep sleeping because it is another node's turn. `write_us` is the latency of this node's
-    /// last write.
-    pub(super) fn delays_wake_up(&mut self, awaited: Awaited, now_us: u64, write_us: u64) -> bool {
+    /// keep sleeping because it is another node's turn. `write_latency_us` is the latency of this
+    /// node's last write.
+    pub(super) fn delays_wake_up(
+        &mut self,
+        awaited: AwaitedKey,
+        now_us: u64,
+        write_latency_us: u64,
+    ) -> bool {
         // `ThisNode` sorts before all other nodes, so there is no delay if this node's last pop
         // also found the key empty.
         let is_delayed = matches!(self.first_loser(awaited), Some(Origin::Other(_)));
         if is_delayed {
-            let delay_us = (DELAY_WRITES * write_us).clamp(DELAY_US_MIN, DELAY_US_MAX);
+            let delay_us =
+                (DELAY_LATENCY_FACTOR * write_latency_us).clamp(DELAY_US_MIN, DELAY_US_MAX);
             self.delays.entry(awaited).or_insert(now_us + delay_us);
         }
         is_delayed
@@ -73,9 +84,9 @@ impl Fairness {
 
     /// Returns the keys whose delay has expired, and forgets which nodes were waiting for a turn on
     /// them.
-    pub(super) fn take_overdue(&mut self, now_us: u64) -> Vec<Awaited> {
+    pub(super) fn take_overdue(&mut self, now_us: u64) -> Vec<AwaitedKey> {
         let overdue = self.delays.iter().filter(|(_, until_us)| **until_us <= now_us);
-        let overdue: Vec<Awaited> = overdue.map(|(awaited, _)| *awaited).collect();
+        let overdue: Vec<AwaitedKey> = overdue.map(|(awaited, _)| *awaited).collect();
         for &awaited in &overdue {
             self.delays.remove(&awaited);
             while let Some(loser) = self.first_loser(awaited) {
@@ -89,7 +100,7 @@ impl Fairness {
         self.losers.clear();
     }
 
-    fn first_loser(&self, awaited: Awaited) -> Option<Origin> {
+    fn first_loser(&self, awaited: AwaitedKey) -> Option<Origin> {
         let (found, loser) = self.losers.range((awaited, Origin::ThisNode)..).next()?;
         (*found == awaited).then_some(*loser)
     }
@@ -108,10 +119,11 @@ mod tests {
         let pop = CommandBuf::of(["BLPOP", "jobs", "0"]);
         let spec = commands::check(pop.as_command()).expect("a known command");
         let key =
-            Store::new().awaited(BlockingCall { spec, db: 0, command: pop.as_command() })[0].key;
+            Store::new().awaited_keys(BlockingCall { spec, db: 0, command: pop.as_command() })[0]
+                .key;
         let mut fairness = Fairness::default();
         for pool in 0..3 * LOSERS_MAX as u64 {
-            fairness.note_pop(Awaited { key, pool }, Origin::Other(NodeId(2)), true);
+            fairness.note_pop(AwaitedKey { key, pool }, Origin::Other(NodeId(2)), true);
             assert!((1..=LOSERS_MAX).contains(&fairness.losers.len()));
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
-use store::commands::{Awaited, BlockingCall, Readiness};
+use store::commands::{AwaitedKey, BlockingCall, Readiness};
 use store::resp::Reply;
 use store::{KeyId, Store};
 
@@ -20,7 +20,7 @@ pub(super) struct Waiter {
     /// Arrival order: waiters with lower numbers arrived earlier.
     ticket: u64,
     /// The queues that it waits in. Empty until a confirmed read has checked its keys.
-    awaited: Vec<Awaited>,
+    awaited: Vec<AwaitedKey>,
     pub(super) has_slept: bool,
     /// The client whose write woke it.
     pub(super) cause: Option<ClientId>,
@@ -31,7 +31,7 @@ pub(super) struct Waiters {
     by_client: FxHashMap<ClientId, Waiter>,
     /// Maps (key, ticket) to the waiting client and the key's position in that client's command. A
     /// waiter keeps its queue entries while it is awake.
-    queues: BTreeMap<(Awaited, u64), (ClientId, usize)>,
+    queues: BTreeMap<(AwaitedKey, u64), (ClientId, usize)>,
     /// The sleeping waiters, by deadline. Every other waiter is an ordinary request that is held,
     /// being read, or in a batch.
     deadlines: BTreeSet<(u64, ClientId)>,
@@ -91,7 +91,7 @@ impl Waiters {
         !self.queues.is_empty()
     }
 
-    pub(super) fn has_queue_for(&self, awaited: Awaited) -> bool {
+    pub(super) fn has_queue_for(&self, awaited: AwaitedKey) -> bool {
         self.queues.range((awaited, 0)..=(awaited, u64::MAX)).next().is_some()
     }
 
@@ -105,7 +105,7 @@ impl Waiters {
     }
 
     /// Whether a waiter that this client's write woke is still awake.
-    pub(super) fn is_cause(&self, id: ClientId) -> bool {
+    pub(super) fn has_waiters_woken_by(&self, id: ClientId) -> bool {
         self.caused_counts.contains_key(&id)
     }
 
@@ -114,9 +114,10 @@ impl Waiters {
     pub(super) fn enqueue(&mut self, id: ClientId, store: &Store) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
         if waiter.command.spec.is_read() {
-            waiter.command = OwnedCommand::new(waiter.command.spec, store.pinned(waiter.call()));
+            waiter.command =
+                OwnedCommand::new(waiter.command.spec, store.resolve_last_ids(waiter.call()));
         }
-        waiter.awaited = store.awaited(waiter.call());
+        waiter.awaited = store.awaited_keys(waiter.call());
         for (position, awaited) in waiter.awaited.iter().enumerate() {
             self.queues.insert((*awaited, waiter.ticket), (id, position));
         }
@@ -171,7 +172,7 @@ impl Waiters {
         if waiter.has_slept || !self.has_queues() {
             return false;
         }
-        store.awaited(waiter.call()).into_iter().any(|awaited| {
+        store.awaited_keys(waiter.call()).into_iter().any(|awaited| {
             let mut older = self.queues.range((awaited, 0)..(awaited, waiter.ticket));
             let Some((_, (first, position))) = older.clone().next() else { return false };
             match store.readiness(self.by_client[first].call(), *position, log_ms) {
@@ -193,13 +194,13 @@ impl Waiters {
         key: KeyId,
         store: &Store,
         log_ms: u64,
-        mut is_delayed: impl FnMut(Awaited) -> bool,
+        mut is_delayed: impl FnMut(AwaitedKey) -> bool,
     ) -> Woken {
         let mut woken = Woken::default();
         let mut next_pool = Some(0);
         while let Some(pool) = next_pool
             && let Some((&(awaited, _), &(first, position))) =
-                self.queues.range((Awaited { key, pool }, 0)..).next()
+                self.queues.range((AwaitedKey { key, pool }, 0)..).next()
             && awaited.key == key
         {
             next_pool = awaited.pool.checked_add(1);

@@ -106,7 +106,7 @@ impl Clients {
         self.table.add_output(id.client_id, |client| {
             let ready = &mut client.replies.ready;
             if reply.len_bytes() <= LONG_REPLY_BYTES {
-                return ready.copy_both(&header, reply.in_one_piece());
+                return ready.copy_with_header(&header, reply.make_contiguous());
             }
             ready.copy(&header);
             for piece in reply.take_pieces() {

@@ -14,7 +14,7 @@ pub struct HeldRequest {
     pub id: RequestId,
     pub request: ClientRequest,
     /// The last hold reason that was counted in the metrics for this request.
-    pub counted: Option<Hold>,
+    pub counted_reason: Option<Hold>,
 }
 
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl Clients {
     /// again.
     pub(in crate::data) fn restart(&mut self, id: RequestId, request: ClientRequest) {
         self.set_stage(id, Stage::Waiting, 0);
-        self.hold(HeldRequest { id, request, counted: None });
+        self.hold(HeldRequest { id, request, counted_reason: None });
     }
 
     /// Queues a request until it can run. Each connection's queue stays in arrival order, so a
@@ -92,7 +92,7 @@ impl Clients {
 
 impl ClientTable {
     /// Whether this request is first in its connection's wait queue.
-    pub(in crate::data) fn holds_first(&self, id: RequestId) -> bool {
+    pub(in crate::data) fn is_first_held(&self, id: RequestId) -> bool {
         self.get(id.client_id)
             .and_then(|client| client.held.front())
             .is_some_and(|held| held.id == id)

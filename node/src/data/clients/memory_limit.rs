@@ -57,7 +57,7 @@ pub struct MemoryLimit {
     /// forever.
     pub(super) allows_one_reply: bool,
     /// Whether the event loop must wake all connections so that they resume reading.
-    relieved: bool,
+    should_resume_reading: bool,
     evictions: u64,
     subscriber_evictions: u64,
 }
@@ -118,13 +118,13 @@ impl Client {
     }
 
     pub(super) fn memory_usage_reason(&self) -> &'static str {
-        let (unread, rest) = (self.unread_bytes(), self.memory.partial_bytes);
-        match unread.max(rest).max(self.transaction_bytes()) {
-            most if most < self.subscribed_bytes => "the client has many subscriptions",
-            most if most < self.tracked_bytes => "the client tracks many keys",
+        let (unread, partial) = (self.unread_bytes(), self.memory.partial_bytes);
+        match unread.max(partial).max(self.transaction_bytes()) {
+            largest if largest < self.subscribed_bytes => "the client has many subscriptions",
+            largest if largest < self.tracked_bytes => "the client tracks many keys",
             0 => "the client is blocked on a large command",
-            most if most == unread => "the client is not reading its replies",
-            most if most == rest => "the client has sent only a part of a command",
+            largest if largest == unread => "the client is not reading its replies",
+            largest if largest == partial => "the client has sent only a part of a command",
             _ => "the client has an open transaction",
         }
     }
@@ -148,12 +148,12 @@ impl ClientTable {
         let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return false };
         let unread_max = if self.memory.is_reached() { LONG_REPLY_BYTES } else { PUSH_BYTES_MAX };
         let is_short = || len_bytes <= self.short_reply_bytes(id);
-        let takes =
+        let is_admitted =
             client.reply_bytes() < unread_max && (!self.memory.is_far_above_limit() || is_short());
-        if !takes {
+        if !is_admitted {
             self.disconnect_to_free_memory(id, "new messages keep arriving for this client");
         }
-        takes
+        is_admitted
     }
 
     /// Sends push data. Returns false if [`ClientTable::admit_push`] rejects it.
@@ -243,7 +243,7 @@ impl ClientTable {
     /// Whether clients may be waiting because of the memory limit. If so, the event loop must run a
     /// tick soon, to evict connections or resume reading.
     pub fn needs_tick(&self) -> bool {
-        self.memory.is_reached || self.pressure.is_evicting() || self.memory.relieved
+        self.memory.is_reached || self.pressure.is_evicting() || self.memory.should_resume_reading
     }
 
     /// Disconnects a client that has left a large backlog, or the final replies of a closing
@@ -289,7 +289,7 @@ impl ClientTable {
 
     /// Records that the client made progress. Called after bytes are received from it.
     /// `partial_bytes` is the length of its incomplete request.
-    pub fn received(&mut self, id: ClientId, partial_bytes: usize) {
+    pub fn note_received(&mut self, id: ClientId, partial_bytes: usize) {
         let (now_us, clock_us) = (self.now_us, self.pressure.clock_us());
         self.update(id, |client| {
             client.memory.progress_us = now_us;
@@ -304,7 +304,7 @@ impl MemoryLimit {
     pub fn limit_bytes(&mut self, bytes_max: u64) {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let bytes_max = if bytes_max == 0 { usize::MAX } else { bytes_max };
-        self.relieved |= self.is_reached && bytes_max > self.bytes_max;
+        self.should_resume_reading |= self.is_reached && bytes_max > self.bytes_max;
         self.bytes_max = bytes_max;
         self.count(0, 0);
     }
@@ -339,8 +339,8 @@ impl MemoryLimit {
         self.count(0, 0);
     }
 
-    pub fn take_relieved(&mut self) -> bool {
-        std::mem::take(&mut self.relieved)
+    pub fn take_should_resume_reading(&mut self) -> bool {
+        std::mem::take(&mut self.should_resume_reading)
     }
 
     /// Returns how many connections were closed to free memory.
@@ -386,13 +386,13 @@ impl MemoryLimit {
         let shared_bytes = self.shared_bytes.load(Relaxed).saturating_sub(self.borrowed_bytes);
         self.bytes = self.bytes - before - self.counted_shared_bytes + after + shared_bytes;
         self.counted_shared_bytes = shared_bytes;
-        self.relieved |= floor_before.is_some_and(|bytes| bytes < self.floor_bytes());
+        self.should_resume_reading |= floor_before.is_some_and(|bytes| bytes < self.floor_bytes());
         if self.bytes >= self.bytes_max {
             self.is_reached = true;
         } else if self.is_reached && self.bytes < self.bytes_max - self.bytes_max / 8 {
             self.is_reached = false;
             self.allows_one_reply = false;
-            self.relieved = true;
+            self.should_resume_reading = true;
         }
     }
 

@@ -84,9 +84,9 @@ impl ClientTable {
     /// Evicts at most one client, and returns its ID and the reason for its high memory usage. Call
     /// this in each iteration.
     pub fn evict(&mut self, now_us: u64) -> Option<(ClientId, &'static str)> {
-        let passed_us =
+        let elapsed_us =
             now_us.saturating_sub(std::mem::replace(&mut self.pressure.advanced_us, now_us));
-        self.pressure.clock_us += passed_us.min(ITERATION_US_MAX);
+        self.pressure.clock_us += elapsed_us.min(ITERATION_US_MAX);
         if self.memory.is_reached() {
             self.track_finisher();
             self.choose_finisher();
@@ -100,16 +100,16 @@ impl ClientTable {
             }
         }
         let overdue = self.iter().filter(|(id, client)| self.is_overdue(*id, client));
-        let held = overdue.map(|(id, client)| (client.evictable_bytes(), id));
-        let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
-        if self.pressure.is_evicting && most.is_none() {
+        let candidates = overdue.map(|(id, client)| (client.evictable_bytes(), id));
+        let largest = candidates.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
+        if self.pressure.is_evicting && largest.is_none() {
             // Allow one long reply, unless a client still has long replies unread. That client will
             // soon free memory, by reading them or by being evicted.
             let will_free =
                 |client: &Client| client.has_unsent() && !self.is_below_memory_floor(client);
             self.memory.allows_one_reply = !self.by_id.values().any(will_free);
         }
-        let (_, id) = most?;
+        let (_, id) = largest?;
         let reason = self.get(id)?.memory_usage_reason();
         let (bytes, bytes_max) = (self.memory.bytes(), self.memory.bytes_max());
         self.disconnect_to_free_memory(
@@ -152,12 +152,12 @@ impl ClientTable {
         if self.pressure.finisher.is_some() || self.memory.is_far_above_limit() {
             return;
         }
-        let waits = |client: &Client| {
+        let is_waiting = |client: &Client| {
             client.incomplete_bytes() > 0
                 && !self.is_below_memory_floor(client)
                 && client.has_room()
         };
-        let waiting = self.iter().filter(|(_, client)| waits(client));
+        let waiting = self.iter().filter(|(_, client)| is_waiting(client));
         let Some((id, client)) = waiting
             .min_by_key(|(id, client)| (client.sends_long_request(), client.memory.active_us, *id))
         else {
@@ -173,7 +173,7 @@ impl ClientTable {
     /// Whether eviction must start: no client above the memory floor has made progress for too
     /// long, or the floor has dropped to zero.
     fn is_stuck(&self) -> bool {
-        let works = |client: &Client| {
+        let is_busy = |client: &Client| {
             (client.is_executing() || client.has_held()) && !self.is_below_memory_floor(client)
         };
         match self.pressure.clock_us - self.pressure.progress_us {
@@ -181,7 +181,7 @@ impl ClientTable {
             ..NO_PROGRESS_US => false,
             NO_PROGRESS_WHILE_BUSY_US.. => true,
             _ if self.pressure.finisher.is_some_and(|finisher| finisher.has_progressed) => false,
-            _ => !self.by_id.values().any(works),
+            _ => !self.by_id.values().any(is_busy),
         }
     }
 

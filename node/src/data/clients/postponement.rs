@@ -31,7 +31,7 @@ pub(super) enum Postponement {
 
 impl Client {
     fn postponement_of(&self, sequence: Sequence) -> Option<Postponement> {
-        self.postponement.filter(|(of, _)| *of == sequence).map(|(_, state)| state)
+        self.postponement.filter(|(owner, _)| *owner == sequence).map(|(_, state)| state)
     }
 
     pub(in crate::data) fn dry_run_seed(&self, sequence: Sequence) -> Option<u64> {
@@ -45,7 +45,9 @@ impl Client {
         match self.postponement {
             _ if self.has_held() => Err(Hold::EarlierRequest),
             Some((_, Postponement::InDryRun { .. })) => Err(Hold::DryRun),
-            Some((of, Postponement::Possible | Postponement::Passed(_))) if of != sequence => {
+            Some((owner, Postponement::Possible | Postponement::Passed(_)))
+                if owner != sequence =>
+            {
                 rule!(RequestWaitsBehindPostponable, Err(Hold::EarlierRequest), instead_of = Ok(()))
             }
             _ => Ok(()),
@@ -87,8 +89,8 @@ impl Client {
     pub fn outlives_socket(&self) -> bool {
         let is_delayed = self.postponement.is_some() && self.has_pipeline();
         // A client that drops replies but is not closing must have lost its socket already.
-        let has_rest = self.drops_replies && self.has_held();
-        !self.closing && !self.connection.is_upstream() && (is_delayed || has_rest)
+        let has_leftover_requests = self.drops_replies && self.has_held();
+        !self.closing && !self.connection.is_upstream() && (is_delayed || has_leftover_requests)
     }
 }
 
@@ -108,7 +110,7 @@ impl Clients {
         let now_us = self.table.now_us;
         let Some(client) = self.table.get_mut(id.client_id) else { return };
         client.postponement = Some((id.sequence, state));
-        client.restart_request(id.sequence, now_us);
+        client.reset_arrival_time(id.sequence, now_us);
     }
 
     /// Queues a request until its dry run finishes. If it has already passed a dry run, rejects it
@@ -138,7 +140,7 @@ impl Clients {
 
     pub(in crate::data) fn reject_postponed(&mut self, id: RequestId, text: &str) {
         match self.remove_first_held(id.client_id) {
-            Some(ClientRequest::Exec(_)) => self.complete(id, &Transaction::discarded(text)),
+            Some(ClientRequest::Exec(_)) => self.complete(id, &Transaction::discard_error(text)),
             _ => self.complete(id, &Reply::error(text.to_owned())),
         }
     }

@@ -162,7 +162,7 @@ impl Client {
         sequence
     }
 
-    pub(super) fn restart_request(&mut self, sequence: Sequence, now_us: u64) {
+    pub(super) fn reset_arrival_time(&mut self, sequence: Sequence, now_us: u64) {
         let queue = &mut self.replies;
         queue.pending[(sequence.0 - queue.front.0) as usize].arrived_us = now_us;
     }
@@ -209,7 +209,7 @@ impl Client {
         if !self.is_first(sequence) {
             return self.park(sequence, [header, reply].concat());
         }
-        self.replies.ready.copy_both(header, reply);
+        self.replies.ready.copy_with_header(header, reply);
         self.park(sequence, Vec::new());
     }
 

@@ -88,11 +88,11 @@ impl ReplyBuffer {
     }
 
     pub(super) fn copy(&mut self, bytes: &[u8]) {
-        self.copy_both(b"", bytes);
+        self.copy_with_header(b"", bytes);
     }
 
     /// Appends a header and its payload with at most one allocation.
-    pub(super) fn copy_both(&mut self, header: &[u8], bytes: &[u8]) {
+    pub(super) fn copy_with_header(&mut self, header: &[u8], bytes: &[u8]) {
         // A partially sent piece must not grow, or it would never be freed while the client reads
         // slowly.
         let is_partly_sent = self.closed.is_empty() && self.sent_bytes > 0;

@@ -59,7 +59,7 @@ impl ClientTable {
 
     /// Returns the clients visible to `CLIENT LIST`, `CLIENT KILL` and `INFO`. Heartbeat
     /// connections are excluded, because closing one would make its gateway suspect this node.
-    pub fn listed(&self) -> impl Iterator<Item = &Client> {
+    pub fn listed_clients(&self) -> impl Iterator<Item = &Client> {
         self.by_id.values().filter(|client| !client.is_heartbeat)
     }
 

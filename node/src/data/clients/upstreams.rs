@@ -15,7 +15,7 @@ use crate::status::metrics::{Code, Op};
 /// If finishing a partially sent frame takes more, no [`Frame::Close`] is sent.
 const DISMISSED_BYTES_MAX: usize = 64 << 10;
 
-fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
+fn encode_frame(frame: &Frame<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     frame.put(&mut bytes);
     bytes
@@ -26,12 +26,12 @@ impl Client {
     /// node.
     pub(super) fn dismiss_now(&mut self) {
         let rest_bytes = self.replies.frame_rest_bytes;
-        let takes_frame = !self.drops_replies && rest_bytes <= DISMISSED_BYTES_MAX;
-        if rule!(DismissedClientIsNotRerouted, self.connection.is_upstream()) && takes_frame {
+        let can_send_close = !self.drops_replies && rest_bytes <= DISMISSED_BYTES_MAX;
+        if rule!(DismissedClientIsNotRerouted, self.connection.is_upstream()) && can_send_close {
             if self.unread_bytes() > DISMISSED_BYTES_MAX {
                 self.replies.ready.truncate(rest_bytes);
             }
-            self.close_after(&bytes_of(&Frame::Close));
+            self.close_after(&encode_frame(&Frame::Close));
         } else {
             self.close_now();
         }
@@ -56,12 +56,12 @@ impl Clients {
     }
 
     pub fn complete_frame(&mut self, id: RequestId, frame: &Frame<'_>) {
-        self.complete_frames(id, vec![bytes_of(frame)]);
+        self.complete_frames(id, vec![encode_frame(frame)]);
     }
 
     /// Replies to a gateway's heartbeat. The metrics do not count it as a request.
     pub(in crate::data) fn reply_to_heartbeat(&mut self, id: ClientId, status: Status) {
-        let (now_us, frame) = (self.table.now_us, bytes_of(&Frame::Status(Box::new(status))));
+        let (now_us, frame) = (self.table.now_us, encode_frame(&Frame::Status(Box::new(status))));
         self.table.change(id, |client| {
             client.is_heartbeat |= client.is_new() && !client.connection.is_upstream();
             let sequence = client.add_internal_request(Op::Local, now_us, 0);
@@ -79,7 +79,7 @@ impl ClientTable {
     /// unless this is an upstream connection.
     pub fn send_frame(&mut self, id: ClientId, frame: &Frame<'_>) {
         if self.is_upstream(id) {
-            self.change(id, |client| client.push_verbatim(&bytes_of(frame)));
+            self.change(id, |client| client.push_verbatim(&encode_frame(frame)));
         }
     }
 
@@ -124,8 +124,9 @@ mod tests {
             client.consume_sent(sent_bytes);
             client.dismiss_now();
             bytes.extend(client.take_replies());
-            let pushes = bytes_of(&Frame::Push(&[b'x'; 1_000])).repeat(sent_bytes.div_ceil(1_005));
-            assert!(bytes == [pushes, bytes_of(&Frame::Close)].concat(), "{sent_bytes}");
+            let pushes =
+                encode_frame(&Frame::Push(&[b'x'; 1_000])).repeat(sent_bytes.div_ceil(1_005));
+            assert!(bytes == [pushes, encode_frame(&Frame::Close)].concat(), "{sent_bytes}");
         }
     }
 }

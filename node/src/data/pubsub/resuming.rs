@@ -42,7 +42,7 @@ impl PubSub {
         id: RequestId,
         resume: &Resume,
     ) {
-        let mut update = SubscriberUpdate::new(self.resets_counts(batches));
+        let mut update = SubscriberUpdate::new(self.must_reset_counts(batches));
         for call in resume.calls() {
             let change = change_of(call.spec).expect("a resume contains only subscribe commands");
             for name in call.command.words_after(1) {
@@ -53,7 +53,7 @@ impl PubSub {
             return clients.complete(id, &error);
         }
         clients.set_stage(id, Stage::InBatch, 0);
-        self.log_update(
+        self.propose_update(
             &clients.table,
             batches,
             id,

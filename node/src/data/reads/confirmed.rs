@@ -97,7 +97,7 @@ impl ConfirmedReads {
     }
 
     /// Returns the first read of each connection that is waiting for a newer timestamp in the log.
-    pub(in crate::data) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
+    pub(in crate::data) fn waiting_for_timestamp(&self) -> impl Iterator<Item = &WaitingRead> {
         self.queues[Wait::TimeMark as usize].iter().filter_map(|id| self.reads.get(id)?.front())
     }
 

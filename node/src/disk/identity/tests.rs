@@ -27,7 +27,7 @@ fn owner(data_dir: &Path) -> Owner {
 /// Increments the on-disk start counter, as a real node does after loading its data.
 fn begin_process(data_dir: &Path) -> Result<Process> {
     let process = next_process(data_dir, owner(data_dir))?;
-    count_process(data_dir, owner(data_dir), &process)?;
+    persist_start_count(data_dir, owner(data_dir), &process)?;
     Ok(process)
 }
 
@@ -226,7 +226,7 @@ fn start_is_counted_only_after_loading() {
     let next = || next_process(&config.data_dir, owner(&config.data_dir)).expect("next");
     assert_eq!((next().starts, next().starts), (1, 1));
     let process = next();
-    count_process(&config.data_dir, owner(&config.data_dir), &process).expect("count");
+    persist_start_count(&config.data_dir, owner(&config.data_dir), &process).expect("count");
     assert_eq!((next().starts, next().previous[0]), (2, process.nonce));
 }
 

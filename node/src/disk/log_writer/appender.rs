@@ -67,8 +67,8 @@ impl Append {
             _ => None,
         };
         let trim_below = effects.records.iter().filter_map(trimmed_below).max();
-        let promises = |record: &Record| matches!(record, Record::Promised(_));
-        let must_write = trim_below.is_some() || effects.records.iter().any(promises);
+        let is_promise = |record: &Record| matches!(record, Record::Promised(_));
+        let must_write = trim_below.is_some() || effects.records.iter().any(is_promise);
         let slots = rule!(CheckpointIsMarker, effects.marker_slots.map(Marker::record));
         let rest = wire::encode_records(slots.as_slice(), &disks.all);
         let checkpoint = [&effects.checkpoint[..], &rest].concat().into();
@@ -128,7 +128,7 @@ impl Appender {
         }
     }
 
-    pub fn take(&mut self, append: Append) {
+    pub fn enqueue(&mut self, append: Append) {
         self.waiting.push_back(append);
     }
 
@@ -176,7 +176,9 @@ impl Appender {
     pub fn settle(&mut self) -> Result<SyncOutcome, Error> {
         if let Some(below) = self.trim_below.take() {
             match self.journal.trim(below) {
-                Ok(gone) => tracing::debug!(below, segments = gone, "journal trimmed"),
+                Ok(removed_count) => {
+                    tracing::debug!(below, segments = removed_count, "journal trimmed")
+                }
                 Err(error) if error.is_full() => {
                     tracing::warn!(
                         below,
@@ -202,9 +204,9 @@ impl Appender {
     /// Called when no records are queued. Writes a seal, which marks the last records as durable;
     /// the next call writes a redundant copy of that seal. Also prepares spare segments. Returns
     /// whether the thread should call this again soon.
-    pub fn idle(&mut self) -> Result<bool, Error> {
-        let has_written =
-            ignore_disk_full(self.journal.seal())? || ignore_disk_full(self.journal.echo_seal())?;
+    pub fn run_idle_work(&mut self) -> Result<bool, Error> {
+        let has_written = ignore_disk_full(self.journal.seal())?
+            || ignore_disk_full(self.journal.duplicate_seal())?;
         Ok(ignore_disk_full(self.journal.prepare(PREPARE_BYTES))? || has_written)
     }
 
@@ -212,7 +214,7 @@ impl Appender {
     /// them for a torn write. Call this before the node stops.
     pub fn close(&mut self) -> Result<(), Error> {
         ignore_disk_full(self.journal.seal())?;
-        ignore_disk_full(self.journal.echo_seal()).map(drop)
+        ignore_disk_full(self.journal.duplicate_seal()).map(drop)
     }
 
     fn append(&mut self, append: &Append) -> Result<(), Error> {

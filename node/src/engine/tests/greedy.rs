@@ -24,7 +24,7 @@ impl Writer {
     fn send_more(&mut self, node: &mut TestNode) {
         if self.sent_bytes < self.stops_at && node.engine.data.clients.table.has_room(self.id) {
             self.sent_bytes += READ_BYTES;
-            node.engine.data.clients.table.received(self.id, self.sent_bytes % WRITE_BYTES);
+            node.engine.data.clients.table.note_received(self.id, self.sent_bytes % WRITE_BYTES);
             node.engine
                 .data
                 .clients
@@ -142,11 +142,11 @@ fn clients_that_read_nothing_are_evicted_while_a_writer_makes_progress() {
 fn waiting_long_requests_do_not_use_up_the_share_of_short_ones() {
     let (mut node, normal) = TestNode::with_limit();
     let holder = node.connect();
-    node.engine.data.clients.table.received(holder, LIMIT_BYTES);
+    node.engine.data.clients.table.note_received(holder, LIMIT_BYTES);
     let waiting = [(); 500].map(|()| (node.connect(), WRITE_BYTES));
     let clients = &mut node.engine.data.clients;
     for (id, bytes) in waiting.into_iter().chain([(normal, 100_000)]) {
-        clients.table.received(id, 1_000);
+        clients.table.note_received(id, 1_000);
         clients.table.set_missing_bytes(id, bytes);
         assert_eq!(clients.table.has_room(id), id == normal);
     }

@@ -16,7 +16,7 @@ impl TestNode {
         let mut node = TestNode::new(1);
         node.advance(500_000);
         let bytes_max = node.engine.data.store.memory_bytes() + bytes;
-        node.engine.limit_data(Some(bytes_max as u64));
+        node.engine.set_free_memory_limit(Some(bytes_max as u64));
         node.run_until_idle();
         node
     }
@@ -198,7 +198,7 @@ fn leader_rejects_data_that_a_follower_has_no_memory_for() {
     assert!(node.replies(client).is_empty(), "a deletion waits for its quorum");
     assert_eq!(node.engine.data.pending_count(), 1);
 
-    node.engine.limit_data(Some(2 << 30));
+    node.engine.set_free_memory_limit(Some(2 << 30));
     receive_heartbeat(&mut node, 1 << 30);
     node.submit(client, &[b"SET", b"k", b"v"]);
     assert!(node.replies(client).is_empty(), "a write waits for its quorum");
@@ -219,11 +219,11 @@ fn data_does_not_grow_while_memory_is_low() {
     let client = node.connect();
     assert_eq!(node.count_executed(client, &[words("SET k v")]), 1);
     let data_bytes = node.engine.data.store.memory_bytes() as u64;
-    node.engine.limit_data(Some(data_bytes));
+    node.engine.set_free_memory_limit(Some(data_bytes));
     node.run_until_idle();
     assert_eq!(node.count_executed(client, &[words("SET new v")]), 0);
     assert_eq!(node.count_executed(client, &[words("DEL k")]), 1);
-    node.engine.limit_data(None);
+    node.engine.set_free_memory_limit(None);
     node.run_until_idle();
     assert_eq!(node.count_executed(client, &[words("SET new v")]), 1);
 }
@@ -234,7 +234,7 @@ fn data_does_not_grow_while_memory_is_low() {
 fn batch_is_applied_with_the_limit_of_its_leader() {
     for (own, leader_limit, key_count) in [(Some(1), 0, 1), (None, 1, 0)] {
         let mut node = TestNode::new(3);
-        node.engine.limit_data(own);
+        node.engine.set_free_memory_limit(own);
         let mut head = Head::default();
         head.limits.data_bytes_max = leader_limit;
         let values = vec![entry(head, (1, 0), [["SET", "k", "v"]])];
@@ -352,7 +352,7 @@ fn client_is_not_closed_while_the_node_does_not_read() {
     node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     let (writer, begun) = (node.connect(), node.connect());
     node.submit(writer, &[b"SET", b"k", &vec![b'v'; 3 * MIB]]);
-    node.engine.data.clients.table.received(begun, MIB);
+    node.engine.data.clients.table.note_received(begun, MIB);
     assert!(!node.engine.data.clients.table.has_room(begun));
     for _ in 0..100 {
         // The other client's write stays in progress, because no other node accepts it.
@@ -371,11 +371,11 @@ fn unauthenticated_clients_do_not_use_up_the_memory_of_users() {
     let state = |id| ConnectionState::new(id, "c:1".into(), "b:1".into(), false, 0);
     for _ in 0..1_000 {
         let unauthenticated_client = node.engine.data.clients.table.open(state);
-        node.engine.data.clients.table.received(unauthenticated_client, 16 << 10);
+        node.engine.data.clients.table.note_received(unauthenticated_client, 16 << 10);
     }
     assert!(!node.engine.data.clients.table.memory.is_reached());
     let logged_out = node.engine.data.clients.table.open(state);
-    node.engine.data.clients.table.received(logged_out, 7 * MIB);
+    node.engine.data.clients.table.note_received(logged_out, 7 * MIB);
     assert!(node.engine.data.clients.table.memory.is_reached());
 }
 
@@ -389,7 +389,7 @@ fn incomplete_commands_count_against_the_shared_limit() {
     let good = node.connect();
     let begun: Vec<ClientId> = (0..40).map(|_| node.connect()).collect();
     for (nth, client) in begun.iter().enumerate() {
-        node.engine.data.clients.table.received(*client, MIB + nth);
+        node.engine.data.clients.table.note_received(*client, MIB + nth);
     }
     assert!(!node.engine.data.clients.table.has_room(begun[0]));
     for _ in 0..3 {
@@ -405,7 +405,7 @@ fn incomplete_commands_count_against_the_shared_limit() {
     // The node evicts the clients with the most memory first, and no more than necessary.
     assert_eq!(evicted.first(), begun.last());
     assert_eq!(evicted.len(), 40 - 15, "{evicted:?}");
-    assert!(node.engine.data.clients.table.memory.take_relieved());
+    assert!(node.engine.data.clients.table.memory.take_should_resume_reading());
     assert!(node.engine.data.clients.table.has_room(good));
 }
 
@@ -416,7 +416,7 @@ fn lower_limit_applies_to_memory_in_use() {
     let mut node = TestNode::new(1);
     node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     let client = node.connect();
-    node.engine.data.clients.table.received(client, 3 * MIB);
+    node.engine.data.clients.table.note_received(client, 3 * MIB);
     assert!(node.engine.data.clients.table.has_room(client));
     node.engine.data.clients.table.memory.limit_bytes(2 * MIB as u64);
     assert!(!node.engine.data.clients.table.has_room(client));

@@ -76,7 +76,7 @@ impl SingleNode {
             let Some(append) = Append::of(&mut effects, &PeerDisks::default()) else {
                 return Ok(());
             };
-            self.appender.take(append);
+            self.appender.enqueue(append);
             self.appender.append_waiting()?;
             assert!(self.appender.sync()?, "the disk has space");
             let synced = self.appender.settle()?.synced.expect("the journal was just synced");

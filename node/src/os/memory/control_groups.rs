@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 
 use super::number_after;
 
-/// Returns all cgroups that can limit this process's memory. `mounted` is the `/sys/fs/cgroup`
+/// Returns all cgroups that can limit this process's memory. `mount_point` is the `/sys/fs/cgroup`
 /// directory, and `memberships` is the contents of `/proc/self/cgroup`.
-pub(super) fn find(mounted: &Path, memberships: &str) -> Vec<PathBuf> {
+pub(super) fn find(mount_point: &Path, memberships: &str) -> Vec<PathBuf> {
     let mut groups = Vec::new();
     for line in memberships.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { continue };
         let top = match controllers {
-            "" => mounted.to_owned(),
-            _ if controllers.split(',').any(|name| name == "memory") => mounted.join("memory"),
+            "" => mount_point.to_owned(),
+            _ if controllers.split(',').any(|name| name == "memory") => mount_point.join("memory"),
             _ => continue,
         };
         let own = top.join(path.trim_start_matches('/'));
@@ -33,7 +33,7 @@ pub(super) fn find(mounted: &Path, memberships: &str) -> Vec<PathBuf> {
 pub(super) fn limit_bytes(group: &Path) -> Option<u64> {
     let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"];
     // cgroup v1 reports a number close to 2^63 if there is no limit.
-    limits.iter().filter_map(|name| number(group, name)).filter(|bytes| *bytes < 1 << 62).min()
+    limits.iter().filter_map(|name| read_number(group, name)).filter(|bytes| *bytes < 1 << 62).min()
 }
 
 /// Returns how much more memory this cgroup may use. The page cache counts as free.
@@ -44,14 +44,14 @@ pub(super) fn left_bytes(group: &Path) -> Option<u64> {
     let pages = |total, own| number_after(total, &stat).or_else(|| number_after(own, &stat));
     let active = pages("total_active_file", "active_file").unwrap_or(0);
     let inactive = pages("total_inactive_file", "inactive_file").unwrap_or(0);
-    let used_bytes =
-        number(group, "memory.current").or_else(|| number(group, "memory.usage_in_bytes"))?;
+    let used_bytes = read_number(group, "memory.current")
+        .or_else(|| read_number(group, "memory.usage_in_bytes"))?;
     Some(limit_bytes.saturating_sub(used_bytes.saturating_sub(active + inactive)))
 }
 
 /// Reads a number from one of a cgroup's files. Returns `None` if the file does not exist or
 /// contains "max" (no limit).
-fn number(group: &Path, name: &str) -> Option<u64> {
+fn read_number(group: &Path, name: &str) -> Option<u64> {
     read_to_string(group.join(name)).ok()?.trim().parse().ok()
 }
 
@@ -73,8 +73,8 @@ mod tests {
         root
     }
 
-    fn limit(mounted: &Path, memberships: &str) -> Option<u64> {
-        find(mounted, memberships).iter().filter_map(|group| limit_bytes(group)).min()
+    fn limit(mount_point: &Path, memberships: &str) -> Option<u64> {
+        find(mount_point, memberships).iter().filter_map(|group| limit_bytes(group)).min()
     }
 
     #[test]

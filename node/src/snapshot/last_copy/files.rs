@@ -13,7 +13,7 @@ use crate::consensus::{AcceptedTail, RestoredState};
 use crate::disk::stale_peers;
 use crate::engine::Engine;
 use crate::snapshot::durable::sync_directory;
-use crate::snapshot::file::{Writer, remove_if_there};
+use crate::snapshot::file::{Writer, remove_if_exists};
 
 const SAVED_PREFIX: &str = "last-copy-";
 const PROVISIONAL_PREFIX: &str = "provisional-";
@@ -118,9 +118,9 @@ impl Task {
         let result = match self.0 {
             Action::List => Ok(()),
             Action::Save(save) => save.write(disk),
-            Action::Report(provisional) => report(&**disk, &provisional),
+            Action::Report(provisional) => promote_provisional(&**disk, &provisional),
             Action::Remove(names) => {
-                let removed = names.iter().try_for_each(|name| remove_if_there(&**disk, name));
+                let removed = names.iter().try_for_each(|name| remove_if_exists(&**disk, name));
                 removed.and_then(|()| sync_directory(&**disk))
             }
         };
@@ -155,11 +155,11 @@ impl Save {
     }
 }
 
-fn report(disk: &dyn Disk, provisional: &Provisional) -> io::Result<()> {
+fn promote_provisional(disk: &dyn Disk, provisional: &Provisional) -> io::Result<()> {
     let name = saved_name(provisional.below);
     if disk.list()?.contains(&name) {
         // Both files hold the state at the same slot, so the provisional one is redundant.
-        remove_if_there(disk, &provisional.name())?;
+        remove_if_exists(disk, &provisional.name())?;
     } else {
         match disk.rename(&provisional.name(), &name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -51,7 +51,7 @@ impl Endpoints {
         // request would connect to all peers, and a flood of requests would exhaust the node's file
         // descriptors.
         let reading = tokio::spawn(async move {
-            let samples = endpoints.read(&status).await;
+            let samples = endpoints.scrape_members(&status).await;
             let histories = endpoints.histories(&samples, status.id).await;
             let overview = overview::overview(&samples, &histories, status.id);
             let json = serde_json::to_string(&overview).expect("an overview serializes to JSON");
@@ -84,13 +84,14 @@ impl Endpoints {
             requests.spawn(async move { http::get(&address, "/history", RESPONSE_TIMEOUT).await });
         }
         let responses = requests.join_all().await.into_iter().flatten();
-        let of_others = responses.filter_map(|response| serde_json::from_str(&response.text).ok());
-        of_others.chain([self.own_points()]).collect()
+        let peer_histories =
+            responses.filter_map(|response| serde_json::from_str(&response.text).ok());
+        peer_histories.chain([self.own_points()]).collect()
     }
 
     /// Scrapes all members of the newest configuration known to this node. `own` is this node's
     /// status.
-    async fn read(&self, own: &NodeStatus) -> Vec<Sample> {
+    async fn scrape_members(&self, own: &NodeStatus) -> Vec<Sample> {
         let target = |member: &Member| Target {
             node: member.name.clone(),
             id: member.id,

@@ -32,16 +32,17 @@ impl LatestStatus {
         self.newest.borrow().clone().map(|(_, status)| status)
     }
 
-    /// Returns a copy of the newest status, or [`Self::loading`] if there is none yet.
+    /// Returns a copy of the newest status, or [`Self::loading_message`] if there is none yet.
     pub fn newest(&self) -> Result<NodeStatus, String> {
-        let (stored, status) = self.newest.borrow().clone().ok_or_else(|| self.loading())?;
-        let age_ms = stored.elapsed().as_millis() as u64;
+        let (stored_at, status) =
+            self.newest.borrow().clone().ok_or_else(|| self.loading_message())?;
+        let age_ms = stored_at.elapsed().as_millis() as u64;
         Ok(NodeStatus { age_ms, ..NodeStatus::clone(&status) })
     }
 
     /// Returns an error if the event loop has stopped publishing its status.
     pub fn check_age(&self) -> Result<(), String> {
-        match self.newest.borrow().as_ref().map(|(stored, _)| stored.elapsed().as_millis()) {
+        match self.newest.borrow().as_ref().map(|(stored_at, _)| stored_at.elapsed().as_millis()) {
             Some(age_ms) if age_ms > SILENCE_MS_MAX => {
                 Err(format!("the event loop has not run for {age_ms} ms"))
             }
@@ -52,11 +53,11 @@ impl LatestStatus {
     /// Returns an error with the reason if new clients should not use this node.
     pub fn check_service(&self) -> Result<(), String> {
         self.check_age()?;
-        let status = self.published().ok_or_else(|| self.loading())?;
+        let status = self.published().ok_or_else(|| self.loading_message())?;
         status.cannot_serve.clone().map_or(Ok(()), Err)
     }
 
-    pub fn loading(&self) -> String {
+    pub fn loading_message(&self) -> String {
         let Metrics { loading_records, loading_bytes, .. } = &*self.metrics;
         let (seconds, mib) = (self.started.elapsed().as_secs(), loading_bytes.get() >> 20);
         format!("loading for {seconds} s, {} records ({mib} MiB) read", loading_records.get())

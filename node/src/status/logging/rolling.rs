@@ -17,7 +17,7 @@ pub(super) struct Rolling {
 
 impl Rolling {
     pub(super) fn open(dir: &Path, files_max: u64, file_bytes_max: u64) -> io::Result<Rolling> {
-        let number = numbers(dir)?.last().copied().unwrap_or(1);
+        let number = file_numbers(dir)?.last().copied().unwrap_or(1);
         let file = open(dir, number)?;
         let rolling = Rolling { dir: HeldDir::open(dir)?, files_max, file_bytes_max, number, file };
         rolling.delete_oldest()?;
@@ -25,7 +25,7 @@ impl Rolling {
     }
 
     fn delete_oldest(&self) -> io::Result<()> {
-        for number in numbers(&self.dir.path())?.iter().rev().skip(self.files_max as usize) {
+        for number in file_numbers(&self.dir.path())?.iter().rev().skip(self.files_max as usize) {
             fs::remove_file(path(&self.dir.path(), *number))?;
         }
         Ok(())
@@ -54,7 +54,7 @@ impl Write for Rolling {
 
 /// Returns the log file that the node will append to when it next starts, if any.
 pub(crate) fn newest_file(dir: &Path) -> Option<PathBuf> {
-    Some(path(dir, *numbers(dir).ok()?.last()?))
+    Some(path(dir, *file_numbers(dir).ok()?.last()?))
 }
 
 fn path(dir: &Path, number: u64) -> PathBuf {
@@ -66,7 +66,7 @@ fn open(dir: &Path, number: u64) -> io::Result<File> {
 }
 
 /// Returns the sequence numbers of the existing files, oldest first.
-fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
+fn file_numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     fn read(dir: &Path) -> (Vec<u64>, String) {
-        let numbers = numbers(dir).unwrap();
+        let numbers = file_numbers(dir).unwrap();
         let text = numbers.iter().map(|n| fs::read_to_string(path(dir, *n)).unwrap()).collect();
         (numbers, text)
     }

@@ -7,7 +7,7 @@ use monitoring::metrics as table;
 
 use super::seconds;
 
-pub(super) fn set(e: &Exposition, status: &NodeStatus) {
+pub(super) fn set(exposition: &Exposition, status: &NodeStatus) {
     let configuration = &status.configuration;
     let scrub = status.scrub.unwrap_or_default();
     for (metric, value) in [
@@ -40,24 +40,24 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
         (&table::SNAPSHOT_SLOT, status.snapshot_slot),
         (&table::CERTIFICATE_EXPIRY, status.certificate_expires_ms.unwrap_or(0) / 1_000),
     ] {
-        e.gauge(metric).set(value as f64);
+        exposition.gauge(metric).set(value as f64);
     }
-    e.gauge(&table::LEASE_REMAINING).set(seconds(status.lease_remaining_us));
+    exposition.gauge(&table::LEASE_REMAINING).set(seconds(status.lease_remaining_us));
     if let Some(load) = status.loop_load {
-        e.gauge(&table::LOOP_WORKING).set(load.working);
-        e.gauge(&table::LOOP_WAITING).set(load.waiting);
+        exposition.gauge(&table::LOOP_WORKING).set(load.working);
+        exposition.gauge(&table::LOOP_WAITING).set(load.waiting);
     }
     if let Some(newest) = status.state_hashes.last() {
-        e.gauge(&table::STATE_HASH_SLOT).set(newest.slot as f64);
-        e.gauge(&table::STATE_HASH_LOW48).set(newest.low48() as f64);
+        exposition.gauge(&table::STATE_HASH_SLOT).set(newest.slot as f64);
+        exposition.gauge(&table::STATE_HASH_LOW48).set(newest.low48() as f64);
     }
     for kind in table::CHAOS_KINDS {
         let is_active = status.chaos.iter().any(|active| active == kind);
-        e.gauge_with(&table::CHAOS_ACTIVE, &[kind]).set(is_active.into());
+        exposition.gauge_with(&table::CHAOS_ACTIVE, &[kind]).set(is_active.into());
     }
-    set_backup(e, status);
+    set_backup(exposition, status);
     // Remove the series of past members, whose last lag value could keep an alert firing.
-    e.remove_gauges_with("peer");
+    exposition.remove_gauges_with("peer");
     // A member and its replacement may share a name. The replacement comes later in the list, so
     // its values are the ones reported.
     for peer in &status.peers {
@@ -71,23 +71,23 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
             (&table::PEER_ACKED_SLOT, peer.acked_slot as f64),
             (&table::WRITERS_SLOWED, peer.slows_writers.into()),
         ] {
-            e.gauge_with(metric, &[&peer.name]).set(value);
+            exposition.gauge_with(metric, &[&peer.name]).set(value);
         }
         if !peer.lag_is_unknown {
-            let lag = |metric| e.gauge_with(metric, &[&peer.name]);
+            let lag = |metric| exposition.gauge_with(metric, &[&peer.name]);
             lag(&table::REPLICATION_LAG_SLOTS).set(peer.lag_slots as f64);
             lag(&table::REPLICATION_LAG_SECONDS).set(peer.lag_ms as f64 / 1e3);
         }
     }
 }
 
-fn set_backup(e: &Exposition, status: &NodeStatus) {
+fn set_backup(exposition: &Exposition, status: &NodeStatus) {
     let report = status.backup.clone().unwrap_or_default();
     let time_ms = report.newest_at(status.time_ms).map_or(0, |newest| newest.time_ms);
-    e.gauge(&table::BACKUP_INTERVAL).set(report.every_ms as f64 / 1e3);
-    e.gauge(&table::BACKUP_TIME).set(time_ms as f64 / 1e3);
+    exposition.gauge(&table::BACKUP_INTERVAL).set(report.every_ms as f64 / 1e3);
+    exposition.gauge(&table::BACKUP_TIME).set(time_ms as f64 / 1e3);
     for (kind, label) in FailureKind::LABELS {
         let has_failed = report.failure.as_ref().is_some_and(|failure| failure.kind == kind);
-        e.gauge_with(&table::BACKUP_FAILED, &[label]).set(has_failed.into());
+        exposition.gauge_with(&table::BACKUP_FAILED, &[label]).set(has_failed.into());
     }
 }

@@ -72,7 +72,7 @@ pub(super) struct Calls {
     /// The total execution time of all commands.
     took_us: u64,
     /// Bit N is set if a command flushed database N.
-    flushed: u16,
+    flushed_databases: u16,
     pub(super) has_dropped: bool,
     /// Whether a script is running.
     is_in_script: bool,
@@ -139,19 +139,19 @@ impl CallLog {
     }
 
     pub(crate) fn note_flush(&self, db: u8) {
-        self.calls.borrow_mut().flushed |= 1 << db;
+        self.calls.borrow_mut().flushed_databases |= 1 << db;
     }
 
     /// The databases that the request flushed. `None` if it hit a limit, because that rolls back
     /// the entire request.
     #[inline]
-    pub fn flushed(&self) -> Option<Databases> {
-        let bits = self.calls.borrow().flushed;
+    pub fn flushed_databases(&self) -> Option<Databases> {
+        let bits = self.calls.borrow().flushed_databases;
         (bits != 0 && self.rejection().is_none()).then_some(Databases(bits))
     }
 
     /// Starts collecting keys for [`CallLog::take_read_keys`].
-    pub fn list_read_keys(&mut self) {
+    pub fn track_read_keys(&mut self) {
         self.read_keys = Some(Box::default());
     }
 
@@ -228,7 +228,7 @@ impl CallLog {
 
     /// Records a key lookup by the running command. As in Redis, only reads count as hits or
     /// misses. Returns whether the command is a read.
-    pub(crate) fn looked_up(&self, is_found: bool) -> bool {
+    pub(crate) fn record_lookup(&self, is_found: bool) -> bool {
         let mut calls = self.calls.borrow_mut();
         match (calls.is_in_read, is_found) {
             (true, true) => calls.hits += 1,

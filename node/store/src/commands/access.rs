@@ -27,7 +27,7 @@ pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {
 /// The node accepts no other password, even if its digest matches a user's. Passwords chosen by
 /// humans can be guessed, either online or from a stolen digest; 256 random bits cannot. A fast,
 /// unsalted digest is therefore sufficient, and failed attempts never lock a user out.
-fn is_generated(password: &[u8]) -> bool {
+fn has_generated_format(password: &[u8]) -> bool {
     password.len() == 64 && password.iter().all(u8::is_ascii_hexdigit)
 }
 
@@ -41,9 +41,9 @@ fn authenticate(users: &Users, name: &[u8], password: &[u8]) -> Option<Authentic
     let mut found = None;
     let is_any = name == b"default" && users.named(name).is_none();
     for user in users.iter() {
-        let named = is_any || user.name.as_bytes() == name;
-        for (user_id, known) in &user.passwords {
-            if bool::from(known.ct_eq(&digest)) & named {
+        let matches_name = is_any || user.name.as_bytes() == name;
+        for (user_id, stored_digest) in &user.passwords {
+            if bool::from(stored_digest.ct_eq(&digest)) & matches_name {
                 found = Some(AuthenticatedUser { name: user.name.clone(), user_id: *user_id });
             }
         }
@@ -66,7 +66,7 @@ pub(super) fn authenticate_connection(
 ) -> Result<(), Reply> {
     let identity = if needs_no_password(context.server) {
         (name == b"default").then(AuthenticatedUser::default_user).ok_or(WRONG_PASS)
-    } else if is_generated(password) {
+    } else if has_generated_format(password) {
         authenticate(&context.server.users(), name, password).ok_or(WRONG_PASS)
     } else {
         Err(INVALID_PASSWORD_FORMAT)
@@ -91,7 +91,7 @@ pub(super) fn authenticate_connection(
 pub fn has_unknown_password(users: &Users, spec: &Spec, command: Command<'_>) -> bool {
     let credentials = spec.credentials.and_then(|find| find(spec.arguments(command)));
     credentials.is_some_and(|[name, password]| {
-        is_generated(password) && authenticate(users, name, password).is_none()
+        has_generated_format(password) && authenticate(users, name, password).is_none()
     })
 }
 

@@ -53,7 +53,7 @@ pub(super) fn denial<'a>(
     if permissions.is_unrestricted() || spec.needs_no_permissions {
         return Ok(None);
     }
-    if !permissions.allow_command(spec.name, spec.categories, budget)? {
+    if !permissions.allows_command(spec.name, spec.categories, budget)? {
         return Ok(Some(Denial::Command(spec.name)));
     }
     if let Some(key) = denied_key(permissions, spec, command, budget)? {
@@ -74,7 +74,7 @@ fn denied_key<'a>(
     for keys in spec.keys {
         let Some(needed) = keys.needed_access(command) else { continue };
         for key in keys.of(command) {
-            if !permissions.allow_key(key, needed, budget)? {
+            if !permissions.allows_key(key, needed, budget)? {
                 return Ok(Some(key));
             }
         }
@@ -97,8 +97,8 @@ fn denied_channel<'a>(
     };
     for name in spec.arguments(command).take(count) {
         let is_allowed = match topic {
-            Topic::Pattern => permissions.allow_channel_pattern(name, budget)?,
-            Topic::Channel | Topic::ShardChannel => permissions.allow_channel(name, budget)?,
+            Topic::Pattern => permissions.allows_channel_pattern(name, budget)?,
+            Topic::Channel | Topic::ShardChannel => permissions.allows_channel(name, budget)?,
         };
         if !is_allowed {
             return Ok(Some(name));
@@ -178,7 +178,10 @@ fn denial_at_node<'a>(
 pub fn check_rules(rules: &str) -> Result<String, String> {
     let rules = Vec::from_iter(rules.split_ascii_whitespace()).join(" ");
     let permissions = Permissions::parse(&rules)?;
-    match permissions.command_names().find(|name| introspect::named(name.as_bytes()).is_none()) {
+    match permissions
+        .command_names()
+        .find(|name| introspect::find_by_full_name(name.as_bytes()).is_none())
+    {
         Some(name) => Err(format!(
             "invalid rule: {name:?} is no command or subcommand; COMMAND LIST shows them all"
         )),
@@ -286,7 +289,7 @@ fn dryrun(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Rep
         .ok_or_else(|| not_found("User", argv[2]))?;
     let command = words.as_command();
     let spec = find(command).map_err(|_| not_found("Command", argv[3]))?;
-    if !spec.accepts(command.len()) {
+    if !spec.accepts_argument_count(command.len()) {
         return Err(wrong_number_of_arguments(spec.name));
     }
     let denial = denial_at_node(user.permissions, spec, command)?;

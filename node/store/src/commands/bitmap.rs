@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     read("bitcount", -2, "readonly @bitmap", bitcount).keys_at(READ),
     write("bitfield", -2, GROWS, bitfield).keys_at(&[Keys {
         notes: "This command allows both access and modification of the key",
-        access_of: Some(access_of_bitfield),
+        access_of: Some(bitfield_access),
         ..key(1, "RW access update variable_flags")
     }]),
     read("bitfield_ro", -2, "readonly fast @bitmap", bitfield_ro).keys_at(READ),
@@ -156,7 +156,7 @@ fn is_set(value: &[u8], offset: usize) -> bool {
 /// `BITPOS key bit [start [end [BYTE | BIT]]]`
 fn bitpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let key = args.word()?;
-    let wanted = match args.integer()? {
+    let target = match args.integer()? {
         0 => false,
         1 => true,
         _ => return Err(error("ERR The bit argument must be 1 or 0.")),
@@ -164,15 +164,15 @@ fn bitpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -
     let has_end = args.len() >= 2;
     let (span, view) = (parse_bitpos_span(args)?, view.open()?);
     let Some(value) = view.string(key)? else {
-        reply.integer(if wanted { -1 } else { 0 });
+        reply.integer(if target { -1 } else { 0 });
         return Ok(());
     };
     let bits = span.bits(value);
-    match find_bit(view, value, bits.clone(), wanted)? {
+    match find_bit(view, value, bits.clone(), target)? {
         Some(offset) => reply.count(offset),
         // Without an explicit end, the search continues into the implicit zeros past the end of the
         // string.
-        None if !wanted && !has_end && !bits.is_empty() => reply.count(bits.end),
+        None if !target && !has_end && !bits.is_empty() => reply.count(bits.end),
         None => reply.integer(-1),
     }
     Ok(())
@@ -195,14 +195,14 @@ fn find_bit(
     view: View<'_>,
     value: &[u8],
     bits: Range<usize>,
-    wanted: bool,
+    target: bool,
 ) -> Outcome<Option<usize>> {
     const STEP_BITS: usize = STEP_BYTES * 8;
     for start in bits.clone().step_by(STEP_BITS) {
         view.spend(1)?;
         let mut block = start..bits.end.min(start + STEP_BITS);
-        if count_ones(value, block.clone()) != if wanted { 0 } else { block.len() } {
-            return Ok(block.find(|&offset| is_set(value, offset) == wanted));
+        if count_ones(value, block.clone()) != if target { 0 } else { block.len() } {
+            return Ok(block.find(|&offset| is_set(value, offset) == target));
         }
     }
     Ok(None)
@@ -345,7 +345,7 @@ impl<'a> Operations<'a> {
     }
 }
 
-fn access_of_bitfield(command: Command<'_>) -> &'static str {
+fn bitfield_access(command: Command<'_>) -> &'static str {
     match Operations::new(command.words_after(2)).summary() {
         Ok(Summary { written_bytes: 0, .. }) => "RO access",
         _ => "RW access update",
@@ -362,7 +362,7 @@ fn bitfield(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
     reply.array(summary.count);
     while let Some(Operation { field, action, overflow }) = operations.take()? {
         let old = field.get(bitmap(&mut db, key)?);
-        let wanted = match action {
+        let target = match action {
             Action::Get => {
                 reply.integer(old);
                 continue;
@@ -370,7 +370,7 @@ fn bitfield(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
             Action::Set(number) => field.interpret(number),
             Action::Add(increment) => i128::from(old) + i128::from(increment),
         };
-        let Some(new) = field.fit(wanted, overflow) else {
+        let Some(new) = field.fit(target, overflow) else {
             reply.null();
             continue;
         };

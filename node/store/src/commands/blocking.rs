@@ -27,7 +27,7 @@ pub struct BlockingCall<'a> {
 
 /// A key that a command is blocked on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Awaited {
+pub struct AwaitedKey {
     pub key: KeyId,
     /// Identifies what the command waits for at this key. Commands with the same key and pool share
     /// one [`Readiness`] and compete for the same elements.
@@ -71,8 +71,8 @@ impl<'a> BlockingCall<'a> {
 
 impl Store {
     /// Returns the keys that a command blocks on, in the order of [`BlockingCall::keys`].
-    pub fn awaited(&self, call: BlockingCall<'_>) -> Vec<Awaited> {
-        let awaited = |key, kind: Kind, name: &[u8]| Awaited {
+    pub fn awaited_keys(&self, call: BlockingCall<'_>) -> Vec<AwaitedKey> {
+        let awaited = |key, kind: Kind, name: &[u8]| AwaitedKey {
             key: self.keyspace.key_id(call.db, key),
             pool: xxh3_64_with_seed(name, 2 * kind as u64 + u64::from(call.spec.is_write())),
         };
@@ -145,9 +145,10 @@ impl Store {
 
     /// Returns the `XREAD` with each `$` replaced by its stream's last ID. Otherwise each retry
     /// would skip the very entries that the client was waiting for.
-    pub fn pinned(&self, call: BlockingCall<'_>) -> CommandBuf {
-        let pinned = |view: View<'_>| waiting::pinned(view, call.command, &call.stream_request()?);
-        self.inspect(call.db, pinned).unwrap_or_else(|| call.command.to_buf())
+    pub fn resolve_last_ids(&self, call: BlockingCall<'_>) -> CommandBuf {
+        let resolve =
+            |view: View<'_>| waiting::resolve_last_ids(view, call.command, &call.stream_request()?);
+        self.inspect(call.db, resolve).unwrap_or_else(|| call.command.to_buf())
     }
 
     /// Calls `inspect` with a view of the store as of the last log entry.

@@ -27,7 +27,7 @@ pub enum Block<'a> {
 
 impl Block<'_> {
     /// Returns the command that represents this block in the log.
-    pub fn logged(&self) -> Command<'_> {
+    pub fn log_command(&self) -> Command<'_> {
         match self {
             Block::Data(_, command) | Block::Select(_, command) => *command,
             Block::Transaction(_, folded) => folded.as_command(),

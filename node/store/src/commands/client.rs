@@ -56,7 +56,7 @@ fn getname(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, R
 }
 
 fn setname(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    context.connection.name = printable("Client names", argv[2])?;
+    context.connection.name = parse_printable("Client names", argv[2])?;
     Ok(Reply::OK)
 }
 
@@ -64,8 +64,8 @@ fn setname(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let option = for_display(argv[2]);
     match &keyword(argv[2])[..] {
-        b"lib-name" => context.connection.library_name = printable(&option, argv[3])?,
-        b"lib-ver" => context.connection.library_version = printable(&option, argv[3])?,
+        b"lib-name" => context.connection.library_name = parse_printable(&option, argv[3])?,
+        b"lib-ver" => context.connection.library_version = parse_printable(&option, argv[3])?,
         _ => return Err(Reply::error(format!("ERR Unrecognized option '{option}'"))),
     }
     Ok(Reply::OK)
@@ -73,7 +73,7 @@ fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 
 /// Returns `text`, or an error if it is too long or contains a space or special character. `what`
 /// names the value in the error message.
-pub(super) fn printable(what: &str, text: &[u8]) -> Result<String, Reply> {
+pub(super) fn parse_printable(what: &str, text: &[u8]) -> Result<String, Reply> {
     if text.len() > TEXT_BYTES_MAX {
         let error = format!("ERR {what} cannot be longer than {TEXT_BYTES_MAX} bytes");
         return Err(Reply::error(error));
@@ -117,7 +117,7 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     match &argv[2..] {
         [] => {}
         [option, kind] if option.eq_ignore_ascii_case(b"type") => {
-            connections.retain(has_type(kind)?);
+            connections.retain(client_type_filter(kind)?);
         }
         [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
             let ids: Option<Vec<_>> = ids.iter().map(|id| parse_i64(id)).collect();
@@ -133,7 +133,7 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
 }
 
 /// Parses a client type and returns a predicate for it.
-fn has_type(kind: &[u8]) -> Result<fn(&ConnectionState) -> bool, Reply> {
+fn client_type_filter(kind: &[u8]) -> Result<fn(&ConnectionState) -> bool, Reply> {
     match &keyword(kind)[..] {
         b"normal" => Ok(|connection| !connection.is_subscriber()),
         b"pubsub" => Ok(ConnectionState::is_subscriber),
@@ -181,7 +181,7 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
             (b"laddr", _) => {
                 connections.retain(|it| it.reported_local_address().as_bytes() == value)
             }
-            (b"type", _) => connections.retain(has_type(value)?),
+            (b"type", _) => connections.retain(client_type_filter(value)?),
             (b"user", _) => {
                 if value != b"default" && context.server.users().named(value).is_none() {
                     return Err(Reply::error(format!("ERR No such user '{}'", for_display(value))));
@@ -236,7 +236,7 @@ fn client_info_line(connection: &ConnectionState, now_ms: u64) -> String {
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
     let user = connection.user_name();
     let tracking = connection.tracking.as_ref();
-    let redir = tracking::shown_redirect(tracking);
+    let redir = tracking::reported_redirect_id(tracking);
     let flags = [
         (connection.is_monitor, 'O'),
         (connection.is_subscriber(), 'P'),
@@ -272,8 +272,8 @@ mod tests {
     #[test]
     fn long_client_name_is_rejected() {
         let name = [b'n'; TEXT_BYTES_MAX + 1];
-        assert_eq!(printable("Client names", &name[1..]).map(|name| name.len()), Ok(256));
+        assert_eq!(parse_printable("Client names", &name[1..]).map(|name| name.len()), Ok(256));
         let error = Reply::error("ERR Client names cannot be longer than 256 bytes");
-        assert_eq!(printable("Client names", &name), Err(error));
+        assert_eq!(parse_printable("Client names", &name), Err(error));
     }
 }

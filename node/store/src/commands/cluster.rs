@@ -51,7 +51,7 @@ pub fn split_address(address: &str) -> (&str, u16) {
     (host.trim_start_matches('[').trim_end_matches(']'), port.parse().unwrap_or(0))
 }
 
-pub fn moved(hash_slot: u16, address: &str) -> Reply {
+pub fn moved_error(hash_slot: u16, address: &str) -> Reply {
     let (host, port) = split_address(address);
     Reply::error(format!("MOVED {hash_slot} {host}:{port}"))
 }
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn redirects_omit_brackets_from_ipv6_addresses() {
         let check = |address: &str, expect: &str| {
-            assert_eq!(moved(12182, address), Reply::error(format!("MOVED 12182 {expect}")));
+            assert_eq!(moved_error(12182, address), Reply::error(format!("MOVED 12182 {expect}")));
         };
         check("[fd77::12]:6379", "fd77::12:6379");
         check("[::1]:6379", "::1:6379");

@@ -13,13 +13,13 @@ const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connectio
 
 pub(super) const COMMANDS: &[Spec] = &[
     local("auth", -2, NO_AUTH, auth)
-        .authenticating(credentials_of_auth)
+        .authenticating(auth_credentials)
         .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
     local("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))),
     local("hello", -1, NO_AUTH, hello)
-        .authenticating(credentials_of_hello)
+        .authenticating(hello_credentials)
         .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
@@ -95,7 +95,7 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
                 rest
             }
             (b"setname", [name, rest @ ..]) => {
-                new_name = Some(client::printable("Client names", name)?);
+                new_name = Some(client::parse_printable("Client names", name)?);
                 rest
             }
             _ => {
@@ -136,11 +136,11 @@ fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     Ok(Reply::OK)
 }
 
-fn credentials_of_auth(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
+fn auth_credentials(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
     if args.len() == 1 { Some([b"default", args.next()?]) } else { args.words().ok() }
 }
 
-fn credentials_of_hello(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
+fn hello_credentials(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
     let _version = args.next();
     let mut credentials = None;
     while let Ok([option, name]) = args.words() {

@@ -6,12 +6,14 @@
 
 use std::borrow::Cow;
 
-use super::expiry::{TimeFormat, invalid_time};
+use super::expiry::{TimeFormat, invalid_time_error};
 use super::hash::payload::{self as hash, Layout};
 use super::list::chunks::{self, End, List};
 use super::prelude::*;
 use super::rdb::listpack::Items;
-use super::rdb::{BYTES_PER_STEP, Reader, Writer, bad_format, decimal, require, signed, ziplist};
+use super::rdb::{
+    BYTES_PER_STEP, Reader, Writer, bad_format, decimal, decode_signed, require, ziplist,
+};
 use super::scores::parse_rounded;
 use super::stream::payload::{self as stream, Release};
 use crate::keyspace::Value;
@@ -36,14 +38,14 @@ const SET_IN_INTSET: u8 = 11;
 const SORTED_SET_IN_ZIPLIST: u8 = 12;
 const HASH_IN_ZIPLIST: u8 = 13;
 const LIST_OF_ZIPLISTS: u8 = 14;
-const STREAM_OF_REDIS_5: u8 = 15;
+const REDIS_5_STREAM: u8 = 15;
 const HASH_IN_LISTPACK: u8 = 16;
 const SORTED_SET_IN_LISTPACK: u8 = 17;
 const QUICKLIST: u8 = 18;
-const STREAM_OF_REDIS_7: u8 = 19;
+const REDIS_7_STREAM: u8 = 19;
 const SET_IN_LISTPACK: u8 = 20;
 const STREAM: u8 = 21;
-const EXPIRING_HASH_OF_VALKEY: u8 = 22;
+const VALKEY_EXPIRING_HASH: u8 = 22;
 const EXPIRING_HASH: u8 = 24;
 const EXPIRING_HASH_IN_LISTPACK: u8 = 25;
 
@@ -116,7 +118,9 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     let expires = match integer(ttl)? {
         ..0 => return Err(error("ERR Invalid TTL value, must be >= 0")),
         0 => None,
-        ttl => Some(time_form.deadline(ttl, db.view().now_ms()).ok_or(invalid_time(b"restore"))?),
+        ttl => Some(
+            time_form.deadline(ttl, db.view().now_ms()).ok_or(invalid_time_error(b"restore"))?,
+        ),
     };
     let mut input = Reader::open(payload, db.execution)?;
     let existed = db.silently(|db| -> Outcome<bool> {
@@ -174,12 +178,12 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
             db.put(with_default_encoding(key, &value, ExpiresAt::NEVER))?;
             return Ok(());
         }
-        STREAM_OF_REDIS_5 => return stream::restore(db, key, Release::Redis5, input),
-        STREAM_OF_REDIS_7 => return stream::restore(db, key, Release::Redis7, input),
+        REDIS_5_STREAM => return stream::restore(db, key, Release::Redis5, input),
+        REDIS_7_STREAM => return stream::restore(db, key, Release::Redis7, input),
         STREAM => return stream::restore(db, key, Release::Redis7_2, input),
         EXPIRING_HASH => return hash::restore(db, key, Layout::Plain, input),
         EXPIRING_HASH_IN_LISTPACK => return hash::restore(db, key, Layout::Listpack, input),
-        EXPIRING_HASH_OF_VALKEY if input.is_from_valkey => {
+        VALKEY_EXPIRING_HASH if input.is_from_valkey => {
             return hash::restore(db, key, Layout::Valkey, input);
         }
         LIST | LIST_IN_ZIPLIST | LIST_OF_ZIPLISTS | QUICKLIST => Kind::List,
@@ -290,10 +294,10 @@ impl Builder<'_, '_> {
     /// An *intset* consists of the integer width (u32), the count (u32) and the integers.
     fn add_integers(&mut self, intset: &[u8]) -> Outcome {
         let (header, integers) = intset.split_at_checked(8).ok_or_else(bad_format)?;
-        let (width, count) = (signed(&header[..4]), signed(&header[4..]));
+        let (width, count) = (decode_signed(&header[..4]), decode_signed(&header[4..]));
         require(matches!(width, 2 | 4 | 8) && width * count == integers.len() as i64)?;
         for integer in integers.chunks(width as usize) {
-            self.add(decimal(signed(integer)), Vec::new())?;
+            self.add(decimal(decode_signed(integer)), Vec::new())?;
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ impl Store {
         // Do not wrap a `BUSY` error for a transaction, because client libraries recognize it by
         // its first word.
         if command.name() == Transaction::NAME && limit != Limit::Busy {
-            Transaction::discarded(&self.limit_error(limit)).write(reply);
+            Transaction::discard_error(&self.limit_error(limit)).write(reply);
         } else {
             reply.error(&self.limit_error(limit));
         }
@@ -156,7 +156,7 @@ impl Store {
         if !reply.is_complete() {
             log.note_rejection(Limit::Reply);
             reply.truncate(0);
-            execute::reply_is_too_long(bytes_max).write(&mut reply);
+            execute::reply_too_long_error(bytes_max).write(&mut reply);
         }
         Ok(reply)
     }

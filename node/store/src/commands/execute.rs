@@ -103,7 +103,7 @@ pub(super) fn check_reply(store: &Store, reply_bytes: usize) -> Outcome {
     if reply_bytes > store.reply_bytes_max() { Err(Limit::Reply.into()) } else { Ok(()) }
 }
 
-pub(super) fn reply_is_too_long(bytes_max: usize) -> Reply {
+pub(super) fn reply_too_long_error(bytes_max: usize) -> Reply {
     Reply::error(format!(
         "ERR the reply would have more than {bytes_max} bytes: read less at once, for example with \
          a scan"

@@ -87,7 +87,7 @@ impl Condition {
 
     /// Whether the condition allows replacing the expiration time `old` with `new`. No expiration
     /// counts as an infinite TTL.
-    pub(super) fn holds(self, old: ExpiresAt, new: ExpiresAt, behind_ms: i64) -> bool {
+    pub(super) fn is_met(self, old: ExpiresAt, new: ExpiresAt, behind_ms: i64) -> bool {
         match self {
             Condition::HasNoExpiry => old.is_never(),
             Condition::HasExpiry => !old.is_never(),
@@ -97,7 +97,7 @@ impl Condition {
     }
 }
 
-pub(super) fn invalid_time(command: &[u8]) -> Stop {
+pub(super) fn invalid_time_error(command: &[u8]) -> Stop {
     let command = for_display(command).to_ascii_lowercase();
     error(format!("ERR invalid expire time in '{command}' command"))
 }
@@ -110,26 +110,27 @@ fn expire(
     form: TimeFormat,
 ) -> Outcome {
     let (command, [key, time]) = (args.command_name(), args.words()?);
-    let are_set = conditions(args)?;
+    let are_set = parse_conditions(args)?;
     let (time, mut db) = (integer(time)?, db.open()?);
-    let expires = form.deadline(time, db.view().now_ms()).ok_or_else(|| invalid_time(command))?;
+    let expires =
+        form.deadline(time, db.view().now_ms()).ok_or_else(|| invalid_time_error(command))?;
     let behind_ms = db.view().behind_ms();
     let Some(old) = db.find(key) else {
         reply.integer(0);
         return Ok(());
     };
     let mut conditions = Condition::ALL.into_iter().zip(are_set);
-    let holds =
-        conditions.all(|(it, is_set)| !is_set || it.holds(old.expires(), expires, behind_ms));
-    if holds {
+    let is_met =
+        conditions.all(|(it, is_set)| !is_set || it.is_met(old.expires(), expires, behind_ms));
+    if is_met {
         db.set_expires(key, expires)?;
     }
-    reply.integer(holds.into());
+    reply.integer(is_met.into());
     Ok(())
 }
 
 /// Returns which of the options `NX`, `XX`, `GT` and `LT` are set.
-fn conditions(options: Args<'_>) -> Outcome<[bool; 4]> {
+fn parse_conditions(options: Args<'_>) -> Outcome<[bool; 4]> {
     let mut conditions = [false; 4];
     for option in options {
         let known =

@@ -53,11 +53,12 @@ const fn radius_keys<const FROM: usize>() -> [Keys; 3] {
     ]
 }
 
-/// Returns the position of the argument that follows the last occurrence of the option `wanted`.
-fn destination_position(command: Command<'_>, from: usize, wanted: &[u8]) -> Option<usize> {
+/// Returns the position of the argument that follows the last occurrence of the option
+/// `option_name`.
+fn destination_position(command: Command<'_>, from: usize, option_name: &[u8]) -> Option<usize> {
     let (mut args, mut position) = (command.words_after(from), None);
     while let Some(option) = args.keyword() {
-        if &option[..] == wanted {
+        if &option[..] == option_name {
             position = Some(command.len() - args.len());
         }
         if matches!(&option[..], b"store" | b"storedist") {

@@ -7,7 +7,7 @@ mod registers;
 
 use super::prelude::*;
 use crate::keyspace::Form;
-use format::{RegisterUpdate, Stored};
+use format::{RegisterUpdate, StoredHyperLogLog};
 use registers::{Observation, Registers};
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -35,15 +35,16 @@ struct Union {
 }
 
 impl Union {
-    fn add(&mut self, stored: Stored<'_>) -> Outcome {
+    fn add(&mut self, stored: StoredHyperLogLog<'_>) -> Outcome {
         self.has_dense_part |= stored.is_dense();
         stored.merge_into(&mut self.registers)
     }
 
     fn save(&self, db: &mut Db<'_>, key: &[u8]) -> Outcome {
         db.view().spend(PASS_STEPS)?;
-        let sparse = if self.has_dense_part { None } else { format::sparse(&self.registers) };
-        let value = sparse.unwrap_or_else(|| format::dense(&self.registers));
+        let sparse =
+            if self.has_dense_part { None } else { format::encode_sparse(&self.registers) };
+        let value = sparse.unwrap_or_else(|| format::encode_dense(&self.registers));
         put(db, key, &value)
     }
 }
@@ -57,9 +58,9 @@ fn put(db: &mut Db<'_>, key: &[u8], value: &[u8]) -> Outcome {
 }
 
 /// Looks up the HyperLogLog at `key` and charges the step budget for reading all registers.
-fn find<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<Option<Stored<'a>>> {
+fn find<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<Option<StoredHyperLogLog<'a>>> {
     db.view().spend(PASS_STEPS)?;
-    db.string(key)?.map(|parts| Stored::parse(parts.value)).transpose()
+    db.string(key)?.map(|parts| StoredHyperLogLog::parse(parts.value)).transpose()
 }
 
 /// `PFADD key [element …]`
@@ -81,12 +82,12 @@ fn pfadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
 /// Adds the elements one at a time. Returns true if the string changed.
 fn add_incrementally(db: &mut Db<'_>, key: &[u8], elements: Args<'_>) -> Outcome<bool> {
     let mut is_changed = false;
-    for seen in elements.map(Observation::of) {
-        match find(db, key)?.map_or(Ok(RegisterUpdate::NeedsPass), |old| old.raise(seen))? {
+    for observation in elements.map(Observation::of) {
+        match find(db, key)?.map_or(Ok(RegisterUpdate::NeedsPass), |old| old.raise(observation))? {
             RegisterUpdate::Unchanged => continue,
             RegisterUpdate::WriteAt(offset, bytes) => db.write_at(key, offset, &bytes)?,
             RegisterUpdate::Replace(value) => put(db, key, &value)?,
-            RegisterUpdate::NeedsPass => _ = add_in_one_pass(db, key, [seen].into_iter())?,
+            RegisterUpdate::NeedsPass => _ = add_in_one_pass(db, key, [observation].into_iter())?,
         }
         is_changed = true;
     }
@@ -103,7 +104,9 @@ fn add_in_one_pass(
     // Most elements do not change a large HyperLogLog, in which case it does not need to be
     // decoded.
     if let Some(old) = old.filter(|old| old.is_dense())
-        && observations.clone().all(|seen| matches!(old.raise(seen), Ok(RegisterUpdate::Unchanged)))
+        && observations
+            .clone()
+            .all(|observation| matches!(old.raise(observation), Ok(RegisterUpdate::Unchanged)))
     {
         return Ok(false);
     }
@@ -125,7 +128,9 @@ fn pfcount(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
     let (view, has_one_key) = (view.open()?, args.len() == 1);
     let mut union = Union::default();
     for key in args {
-        let Some(stored) = view.string(key)?.map(Stored::parse).transpose()? else { continue };
+        let Some(stored) = view.string(key)?.map(StoredHyperLogLog::parse).transpose()? else {
+            continue;
+        };
         if has_one_key && let Some(count) = stored.cached_count() {
             reply.integer(count);
             return Ok(());

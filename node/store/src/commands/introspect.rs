@@ -28,9 +28,9 @@ const SUBCOMMANDS: &[Spec] = &[
 /// `COMMAND` or `COMMAND INFO [name …]`. A subcommand is named in the form `client|id`.
 fn info(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     if argv.len() <= 2 {
-        return Ok(Reply::Array(super::COMMANDS.iter().map(info_of).collect()));
+        return Ok(Reply::Array(super::COMMANDS.iter().map(command_info).collect()));
     }
-    let one = |name: &&[u8]| named(name).map_or(Reply::Null, info_of);
+    let one = |name: &&[u8]| find_by_full_name(name).map_or(Reply::Null, command_info);
     Ok(Reply::Array(argv[2..].iter().map(one).collect()))
 }
 
@@ -58,13 +58,13 @@ fn list(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
 
 fn getkeys(_context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let command = CommandBuf::of(&argv[2..]);
-    let (spec, command) = keys_of(command.as_command())?;
+    let (spec, command) = find_command_with_keys(command.as_command())?;
     Ok(Reply::Array(Reply::bulks(spec.keys(command))))
 }
 
 fn getkeysandflags(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let command = CommandBuf::of(&argv[2..]);
-    let (spec, command) = keys_of(command.as_command())?;
+    let (spec, command) = find_command_with_keys(command.as_command())?;
     let keys = spec.keys.iter().flat_map(|keys| {
         let access = Reply::Set(Reply::statuses(keys.flags(command)));
         keys.of(command).map(move |key| Reply::Array(vec![Reply::bulk(key), access.clone()]))
@@ -72,12 +72,12 @@ fn getkeysandflags(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, 
     Ok(Reply::Array(keys.collect()))
 }
 
-fn keys_of(command: Command<'_>) -> Result<(&'static Spec, Command<'_>), Reply> {
+fn find_command_with_keys(command: Command<'_>) -> Result<(&'static Spec, Command<'_>), Reply> {
     let spec = find(command).map_err(|_| Reply::error("ERR Invalid command specified"))?;
     if spec.keys.is_empty() {
         return Err(Reply::error("ERR The command has no key arguments"));
     }
-    if !spec.accepts(command.len()) {
+    if !spec.accepts_argument_count(command.len()) {
         return Err(Reply::error("ERR Invalid number of arguments specified for command"));
     }
     // For scripts, Redis does not validate the key count here.
@@ -88,13 +88,13 @@ fn keys_of(command: Command<'_>) -> Result<(&'static Spec, Command<'_>), Reply> 
 }
 
 /// Finds a command or subcommand by its full name, such as `get` or `client|id`.
-pub(super) fn named(name: &[u8]) -> Option<&'static Spec> {
+pub(super) fn find_by_full_name(name: &[u8]) -> Option<&'static Spec> {
     let words = CommandBuf::of(name.splitn(2, |byte| *byte == b'|'));
     find(words.as_command()).ok().filter(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
 }
 
-fn info_of(spec: &Spec) -> Reply {
-    let subcommands = Vec::from_iter(spec.subcommands.iter().map(info_of));
+fn command_info(spec: &Spec) -> Reply {
+    let subcommands = Vec::from_iter(spec.subcommands.iter().map(command_info));
     let (first, last, step) = spec.key_range();
     Reply::Array(vec![
         Reply::bulk(spec.name),

@@ -4,14 +4,14 @@ use super::prelude::*;
 use crate::resp::number::parse_u64;
 
 /// Parses an integer that is at least `min`. Anything else fails with the error message `text`.
-pub(super) fn at_least(min: u64, argument: &[u8], text: &'static str) -> Outcome<usize> {
+pub(super) fn parse_at_least(min: u64, argument: &[u8], text: &'static str) -> Outcome<usize> {
     let number = parse_u64(argument).filter(|number| *number >= min);
     Ok(number.ok_or(error(text))? as usize)
 }
 
 /// Parses the count argument of a pop command. Zero is allowed.
 pub(super) fn non_negative_count(argument: &[u8]) -> Outcome<usize> {
-    at_least(0, argument, "ERR value is out of range, must be positive")
+    parse_at_least(0, argument, "ERR value is out of range, must be positive")
 }
 
 /// Charges the step budget for reading one list or set item.

@@ -303,15 +303,15 @@ fn scan(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
     let (cursor, scan, view) =
         (Scan::cursor(args.word()?)?, Scan::parse(args, None)?, view.open()?);
     let (cursor, records) = view.scan(cursor, scan.count)?;
-    let mut wanted = Vec::new();
+    let mut matching = Vec::new();
     for record in records {
         let has_type = |name: &[u8]| name.eq_ignore_ascii_case(record.type_name().as_bytes());
         if matches(view, scan.pattern, record.key())? && scan.type_name.is_none_or(has_type) {
-            view.budget().push(&mut wanted, record.key())?;
+            view.budget().push(&mut matching, record.key())?;
         }
     }
-    begin_scan_reply(reply, cursor, wanted.len());
-    for key in wanted {
+    begin_scan_reply(reply, cursor, matching.len());
+    for key in matching {
         reply.bulk(key);
     }
     Ok(())

@@ -60,17 +60,17 @@ fn lcs(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
 /// Builds the reply. It is always small, because `CELLS_MAX` limits the shorter string to under
 /// 12,000 bytes.
 fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
-    let steps = positions(one, other);
+    let subsequence = positions(one, other);
     let integer = |value: usize| Reply::Integer(value as i64);
     if query.with_length {
-        return integer(steps.len());
+        return integer(subsequence.len());
     }
     if !query.with_ranges {
-        return Reply::bulk(steps.iter().rev().map(|[i, _]| one[*i]).collect::<Vec<u8>>());
+        return Reply::bulk(subsequence.iter().rev().map(|[i, _]| one[*i]).collect::<Vec<u8>>());
     }
     // Split the subsequence into parts that are contiguous in both strings. Positions are in
     // reverse order, so a part's last element is its start.
-    let parts = steps.chunk_by(|later, earlier| *later == earlier.map(|place| place + 1));
+    let parts = subsequence.chunk_by(|later, earlier| *later == earlier.map(|place| place + 1));
     let matches = parts.filter(|part| part.len() as i64 >= query.length_min).map(|part| {
         let (starts, length) = (part[part.len() - 1], part.len());
         let range = |start| Reply::Array([start, start + length - 1].map(integer).into());
@@ -81,7 +81,7 @@ fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
         Reply::Array(reply)
     });
     let matches = Reply::Array(matches.collect());
-    Reply::map([("matches", matches), ("len", integer(steps.len()))])
+    Reply::map([("matches", matches), ("len", integer(subsequence.len()))])
 }
 
 /// Returns, for each byte of the subsequence from last to first, its positions in `one` and

@@ -6,7 +6,7 @@ mod labels;
 use std::ops::Range;
 
 use self::chunks::{End, List};
-use super::items::{at_least, non_negative_count, owned_items, signed_count};
+use super::items::{non_negative_count, owned_items, parse_at_least, signed_count};
 use super::prelude::*;
 use super::timeout::{keys_before_timeout, timeout_ms};
 use crate::spec::{Begin, Blocks, Find};
@@ -56,7 +56,7 @@ fn list<'a>(view: View<'a>, key: &[u8]) -> Outcome<List<'a>> {
 }
 
 /// Parses `LEFT | RIGHT`.
-fn end(args: &mut Args<'_>) -> Outcome<End> {
+fn parse_end(args: &mut Args<'_>) -> Outcome<End> {
     match args.keyword().as_deref() {
         Some(b"left") => Ok(End::Left),
         Some(b"right") => Ok(End::Right),
@@ -129,13 +129,13 @@ impl<'a> Search<'a> {
         Search { wanted, from: End::Left, skipped: 0, matches_max: 1, visited_max: usize::MAX }
     }
 
-    /// Calls `found` with the index of each match.
-    fn run(&self, view: View<'_>, list: List<'_>, mut found: impl FnMut(usize)) -> Outcome {
+    /// Calls `on_match` with the index of each match.
+    fn run(&self, view: View<'_>, list: List<'_>, mut on_match: impl FnMut(usize)) -> Outcome {
         let mut count = 0;
         list.search(view.execution, (self.from, self.visited_max), self.wanted, |index| {
             count += 1;
             if count > self.skipped {
-                found(index);
+                on_match(index);
             }
             count < self.skipped.saturating_add(self.matches_max)
         })
@@ -171,12 +171,12 @@ fn lpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
                 search.from = direction(rank);
             }
             b"count" => {
-                let count = at_least(0, args.word()?, "ERR COUNT can't be negative")?;
+                let count = parse_at_least(0, args.word()?, "ERR COUNT can't be negative")?;
                 search.matches_max = zero_is_unlimited(count);
                 has_count = true;
             }
             b"maxlen" => {
-                let len = at_least(0, args.word()?, "ERR MAXLEN can't be negative")?;
+                let len = parse_at_least(0, args.word()?, "ERR MAXLEN can't be negative")?;
                 search.visited_max = zero_is_unlimited(len);
             }
             _ => return Err(syntax_error()),
@@ -281,11 +281,11 @@ fn rpop(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome 
 
 /// `LMPOP numkeys key [key …] LEFT | RIGHT [COUNT count]`
 fn lmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let key_count = at_least(1, args.word()?, "ERR numkeys should be greater than 0")?;
+    let key_count = parse_at_least(1, args.word()?, "ERR numkeys should be greater than 0")?;
     let keys = args.take_command(key_count).ok_or_else(syntax_error)?;
-    let (end, mut count) = (end(&mut args)?, 1);
+    let (end, mut count) = (parse_end(&mut args)?, 1);
     if args.flag("count") {
-        count = at_least(1, args.word()?, "ERR count should be greater than 0")?;
+        count = parse_at_least(1, args.word()?, "ERR count should be greater than 0")?;
     }
     args.end()?;
     pop_from_first(db.open()?, keys.words(), end, Some(count), reply)
@@ -348,7 +348,7 @@ fn move_item(
 /// `LMOVE source destination LEFT | RIGHT LEFT | RIGHT`, and `BLMOVE`, which takes an additional
 /// timeout.
 fn lmove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let (keys, ends) = (args.words()?, [end(&mut args)?, end(&mut args)?]);
+    let (keys, ends) = (args.words()?, [parse_end(&mut args)?, parse_end(&mut args)?]);
     args.next().map(timeout_ms).transpose()?;
     move_item(db.open()?, keys, ends, reply)
 }

@@ -42,8 +42,9 @@ impl<'a> Scan<'a> {
         while let Some(option) = args.keyword() {
             match &option[..] {
                 b"count" => {
-                    let asked = usize::try_from(args.integer()?).ok().filter(|asked| *asked > 0);
-                    scan.count = asked.ok_or_else(syntax_error)?.min(SCAN_COUNT_MAX);
+                    let requested =
+                        usize::try_from(args.integer()?).ok().filter(|requested| *requested > 0);
+                    scan.count = requested.ok_or_else(syntax_error)?.min(SCAN_COUNT_MAX);
                 }
                 b"match" => scan.pattern = args.word()?,
                 b"novalues" if kind == Some(Kind::Hash) => scan.with_values = false,

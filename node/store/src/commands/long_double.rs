@@ -31,13 +31,13 @@ impl LongDouble {
         let sign = if negative { Sign::Minus } else { Sign::Plus };
         match &text.to_ascii_lowercase()[..] {
             b"inf" | b"infinity" => Some(LongDouble { mantissa: 1, exponent: INFINITE }),
-            [b'0', b'x', digits @ ..] => LongDouble::finite(sign, digits, 16, b'p'),
-            digits => LongDouble::finite(sign, digits, 10, b'e'),
+            [b'0', b'x', digits @ ..] => LongDouble::parse_finite(sign, digits, 16, b'p'),
+            digits => LongDouble::parse_finite(sign, digits, 10, b'e'),
         }
     }
 
     /// Parses a finite number. `marker` is the letter before the exponent, which is always decimal.
-    fn finite(sign: Sign, text: &[u8], radix: u32, marker: u8) -> Option<LongDouble> {
+    fn parse_finite(sign: Sign, text: &[u8], radix: u32, marker: u8) -> Option<LongDouble> {
         let (number, power) = match text.iter().position(|byte| *byte == marker) {
             Some(end) => (&text[..end], exponent(&text[end + 1..])?),
             None => (text, 0),

@@ -99,10 +99,12 @@ impl Store {
         let is_obsolete = |lease: &&Record| {
             self.has_expired(lease.expires()) || (resets && lease.key() == node.as_slice())
         };
-        for ended in Vec::from_iter(leases(self).filter(is_obsolete).map(|it| it.key().to_vec())) {
-            self.keyspace.remove(SUBSCRIBERS, &ended);
+        for lease_key in
+            Vec::from_iter(leases(self).filter(is_obsolete).map(|it| it.key().to_vec()))
+        {
+            self.keyspace.remove(SUBSCRIBERS, &lease_key);
             for topic in Topic::ALL {
-                self.keyspace.remove(SUBSCRIBERS, &counts_key(&ended, topic));
+                self.keyspace.remove(SUBSCRIBERS, &counts_key(&lease_key, topic));
             }
         }
         if !resets && self.keyspace.find(SUBSCRIBERS, &node).is_none() {
@@ -158,7 +160,7 @@ fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
 }
 
 /// Returns the channels or patterns that have at least one subscriber.
-fn names(view: View<'_>, topic: Topic) -> Outcome<BTreeSet<&[u8]>> {
+fn subscribed_names(view: View<'_>, topic: Topic) -> Outcome<BTreeSet<&[u8]>> {
     let mut names = BTreeSet::new();
     for [name, _] in node_counts(view, topic).flat_map(Collection::iter) {
         view.spend(TREE_STEPS)?;
@@ -179,7 +181,7 @@ fn list(
     args.end()?;
     let view = view.open()?;
     let (start, mut count) = (reply.len_bytes(), 0);
-    for name in names(view, topic)? {
+    for name in subscribed_names(view, topic)? {
         if matches(view, pattern, name)? {
             reply.bulk(name);
             count += 1;
@@ -191,7 +193,7 @@ fn list(
 
 /// `PUBSUB NUMPAT`
 fn numpat(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    reply.count(names(view.open()?, Topic::Pattern)?.len());
+    reply.count(subscribed_names(view.open()?, Topic::Pattern)?.len());
     Ok(())
 }
 

@@ -20,8 +20,8 @@ use crate::state::Execution;
 const VERSION: u16 = 10;
 /// The newest RDB versions that we can read. New versions add value encodings but never change
 /// existing ones.
-const VERSION_OF_REDIS_8: u16 = 14;
-const VERSION_OF_VALKEY_9: u16 = 80;
+const REDIS_8_VERSION: u16 = 14;
+const VALKEY_9_VERSION: u16 = 80;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// Maximum LZF expansion ratio: three bytes expand to at most 264.
 const EXPANSION_MAX: u64 = 88;
@@ -49,7 +49,7 @@ pub(super) fn decimal(number: i64) -> Cow<'static, [u8]> {
 }
 
 /// Reads a signed little-endian integer of 1 to 8 bytes.
-pub(super) fn signed(bytes: &[u8]) -> i64 {
+pub(super) fn decode_signed(bytes: &[u8]) -> i64 {
     let mut all = [0; 8];
     all[8 - bytes.len()..].copy_from_slice(bytes);
     i64::from_le_bytes(all) >> (64 - 8 * bytes.len())
@@ -69,12 +69,12 @@ impl<'a> Reader<'a> {
         execution.spend(payload.len() / BYTES_PER_STEP)?;
         let (checked, checksum) = payload.split_last_chunk().ok_or_else(wrong)?;
         let (rest, version) = checked.split_last_chunk().ok_or_else(wrong)?;
-        if !matches!(u16::from_le_bytes(*version), 0..=VERSION_OF_REDIS_8 | VERSION_OF_VALKEY_9)
+        if !matches!(u16::from_le_bytes(*version), 0..=REDIS_8_VERSION | VALKEY_9_VERSION)
             || u64::from_le_bytes(*checksum) != CHECKSUM.checksum(checked)
         {
             return Err(wrong());
         }
-        let is_from_valkey = u16::from_le_bytes(*version) == VERSION_OF_VALKEY_9;
+        let is_from_valkey = u16::from_le_bytes(*version) == VALKEY_9_VERSION;
         Ok(Reader { rest, is_from_valkey, execution })
     }
 
@@ -108,9 +108,9 @@ impl<'a> Reader<'a> {
             return self.take(length).map(Cow::Borrowed);
         }
         match self.bytes()? {
-            [STRING_I8] => Ok(decimal(signed(self.take(1)?))),
-            [STRING_I16] => Ok(decimal(signed(self.take(2)?))),
-            [STRING_I32] => Ok(decimal(signed(self.take(4)?))),
+            [STRING_I8] => Ok(decimal(decode_signed(self.take(1)?))),
+            [STRING_I16] => Ok(decimal(decode_signed(self.take(2)?))),
+            [STRING_I32] => Ok(decimal(decode_signed(self.take(4)?))),
             [STRING_LZF] => self.compressed_string().map(Cow::Owned),
             _ => Err(bad_format()),
         }

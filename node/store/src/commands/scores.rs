@@ -18,7 +18,7 @@ pub(super) fn score_of(set: Collection<'_>, name: &[u8]) -> Option<f64> {
 }
 
 /// Returns the budget steps charged for looking up the member `name`.
-pub(super) fn steps_for(name: &[u8]) -> usize {
+pub(super) fn lookup_steps(name: &[u8]) -> usize {
     TREE_STEPS + name.len() / STEP_BYTES
 }
 
@@ -38,7 +38,7 @@ pub(super) fn parse_rounded(text: &[u8]) -> Option<f64> {
 }
 
 /// Parses a float argument. Fails with `message` if it is invalid or out of range.
-pub(super) fn double(text: &[u8], message: &'static str) -> Outcome<f64> {
+pub(super) fn parse_double(text: &[u8], message: &'static str) -> Outcome<f64> {
     let number = parse_rounded(text).ok_or(error(message))?;
     if number.is_finite() && number != 0.0 {
         return Ok(number);

@@ -13,7 +13,7 @@ mod sources;
 use std::rc::Rc;
 
 use self::calls::Target;
-use self::compiled::Compiled;
+use self::compiled::CompiledScript;
 pub use self::compiled::clear_compiled_scripts;
 use self::run::{Arguments, Callee, run};
 use super::prelude::*;
@@ -26,24 +26,24 @@ const READS: &str = "readonly noscript stale skip_monitor no_mandatory_keys mova
 const EVERYWHERE: &str = "request_policy:all_nodes response_policy:all_succeeded";
 const ALL_SHARDS: &str = "request_policy:all_shards response_policy:all_succeeded";
 
-const fn counted(access: &'static str, notes: &'static str) -> Keys {
+const fn counted_keys(access: &'static str, notes: &'static str) -> Keys {
     Keys { notes, ..Keys::new(Begin::At(2), Find::Counted, access) }
 }
 
-const WRITTEN_KEYS: &[Keys] = &[counted(
+const WRITTEN_KEYS: &[Keys] = &[counted_keys(
     "RW access update",
     "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE",
 )];
-const READ_KEYS: &[Keys] = &[counted(
+const READ_KEYS: &[Keys] = &[counted_keys(
     "RO access",
     "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS",
 )];
 
 pub(super) const COMMANDS: &[Spec] = &[
     write("eval", -3, WRITES, eval).keys_at(WRITTEN_KEYS),
-    write("evalsha", -3, WRITES, evalsha).keys_at(&[counted("RW access update", "")]),
+    write("evalsha", -3, WRITES, evalsha).keys_at(&[counted_keys("RW access update", "")]),
     read("eval_ro", -3, READS, eval_ro).keys_at(READ_KEYS),
-    read("evalsha_ro", -3, READS, evalsha_ro).keys_at(&[counted("RO access", "")]),
+    read("evalsha_ro", -3, READS, evalsha_ro).keys_at(&[counted_keys("RO access", "")]),
     write("fcall", -3, WRITES, functions::fcall).keys_at(WRITTEN_KEYS),
     read("fcall_ro", -3, READS, functions::fcall_ro).keys_at(READ_KEYS),
     container("function", FUNCTION),
@@ -149,12 +149,12 @@ fn evalsha_ro(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -
     run(Callee::script(&script), arguments, (Target::ReadOnly(view.store), view.execution), reply)
 }
 
-fn find(view: View<'_>, sha: &[u8]) -> Outcome<Rc<Compiled>> {
+fn find(view: View<'_>, sha: &[u8]) -> Outcome<Rc<CompiledScript>> {
     let (sha, text) = sources::find(view.store, sha).ok_or_else(no_script)?;
     compiled::get(view.execution, lua::Kind::Script, sha, text)
 }
 
-fn compile(execution: &Execution, text: &[u8]) -> Outcome<Rc<Compiled>> {
+fn compile(execution: &Execution, text: &[u8]) -> Outcome<Rc<CompiledScript>> {
     compiled::get(execution, lua::Kind::Script, lua::sha1_hex(text), text)
 }
 

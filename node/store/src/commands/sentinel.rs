@@ -28,7 +28,7 @@ const SUBCOMMANDS: &[Spec] = &[
 const DEFAULT_MASTER_NAME: &str = "mymaster";
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 
-fn names(cluster: &ClusterView) -> Vec<&str> {
+fn master_names(cluster: &ClusterView) -> Vec<&str> {
     if cluster.name == DEFAULT_MASTER_NAME {
         vec![DEFAULT_MASTER_NAME]
     } else {
@@ -37,12 +37,12 @@ fn names(cluster: &ClusterView) -> Vec<&str> {
 }
 
 fn check_name<'a>(cluster: &'a ClusterView, name: &[u8]) -> Result<&'a str, Reply> {
-    let known = names(cluster).into_iter().find(|known| known.as_bytes() == name);
+    let known = master_names(cluster).into_iter().find(|known| known.as_bytes() == name);
     known.ok_or(Reply::error(NO_SUCH_MASTER))
 }
 
 /// Returns the node to which clients should connect.
-fn serving(cluster: &ClusterView) -> Option<&MemberView> {
+fn serving_member(cluster: &ClusterView) -> Option<&MemberView> {
     let candidates = cluster.leader.into_iter().chain([cluster.own_id]);
     candidates.filter_map(|id| cluster.member(id)).find(|member| member.reachable)
 }
@@ -54,16 +54,16 @@ pub fn switch_master_messages(cluster: &ClusterView, previous_id: u32, new_id: u
     // clients use only the new address.
     let previous = cluster.member(previous_id).unwrap_or(new);
     let addresses = format!("{} {} {} {}", previous.host, previous.port, new.host, new.port);
-    names(cluster).into_iter().map(|name| format!("{name} {addresses}")).collect()
+    master_names(cluster).into_iter().map(|name| format!("{name} {addresses}")).collect()
 }
 
-fn others(cluster: &ClusterView) -> impl Iterator<Item = &MemberView> {
+fn other_members(cluster: &ClusterView) -> impl Iterator<Item = &MemberView> {
     cluster.members.iter().filter(|member| member.id != cluster.own_id)
 }
 
 fn address(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let cluster = &context.server.cluster();
-    Ok(match serving(cluster).filter(|_| check_name(cluster, argv[2]).is_ok()) {
+    Ok(match serving_member(cluster).filter(|_| check_name(cluster, argv[2]).is_ok()) {
         Some(member) => Reply::Array(Reply::bulks([&member.host, &member.port.to_string()])),
         None => Reply::NullArray,
     })
@@ -71,7 +71,7 @@ fn address(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 
 fn masters(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let cluster = &context.server.cluster();
-    let names = names(cluster).into_iter();
+    let names = master_names(cluster).into_iter();
     Ok(Reply::Array(names.filter_map(|name| describe_master(cluster, name).ok()).collect()))
 }
 
@@ -90,7 +90,7 @@ fn replicas(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, R
 fn sentinels(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let cluster = &context.server.cluster();
     check_name(cluster, argv[2])?;
-    let others = others(cluster).map(|member| {
+    let others = other_members(cluster).map(|member| {
         let name = &node_name(cluster, member.id);
         fields([
             ("name", name),
@@ -104,7 +104,7 @@ fn sentinels(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, 
 }
 
 fn describe_master(cluster: &ClusterView, name: &str) -> Result<Reply, Reply> {
-    let member = serving(cluster).ok_or(Reply::error(NO_SUCH_MASTER))?;
+    let member = serving_member(cluster).ok_or(Reply::error(NO_SUCH_MASTER))?;
     Ok(fields([
         ("name", name),
         ("ip", &member.host),
@@ -114,7 +114,7 @@ fn describe_master(cluster: &ClusterView, name: &str) -> Result<Reply, Reply> {
         ("role-reported", "master"),
         ("config-epoch", &cluster.round.to_string()),
         ("num-slaves", "0"),
-        ("num-other-sentinels", &others(cluster).count().to_string()),
+        ("num-other-sentinels", &other_members(cluster).count().to_string()),
         ("quorum", &(cluster.members.len() / 2 + 1).to_string()),
     ]))
 }

@@ -159,7 +159,7 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
         let known = parameters.iter().find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()));
         let is_current = known.is_some_and(|(_, current)| current.as_bytes() == value);
         if !is_current && EVICTION.iter().any(|own| name.eq_ignore_ascii_case(own.as_bytes())) {
-            return Err(set_failed(&for_display(name), NO_EVICTION));
+            return Err(config_set_error(&for_display(name), NO_EVICTION));
         }
         let Some((name, _)) = known else {
             return Err(Reply::error(format!(
@@ -167,7 +167,7 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
                 for_display(name)
             )));
         };
-        let failed = |why: &str| set_failed(name, why);
+        let failed = |why: &str| config_set_error(name, why);
         let number = |min: i64, max: i64| match parse_i64(value) {
             Some(number) if (min..=max).contains(&number) => Ok(number),
             Some(_) => Err(failed(&format!("argument must be between {min} and {max} inclusive"))),
@@ -186,7 +186,7 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
     Ok(Reply::OK)
 }
 
-fn set_failed(name: &str, why: &str) -> Reply {
+fn config_set_error(name: &str, why: &str) -> Reply {
     Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
 }
 
@@ -205,7 +205,7 @@ fn config_get_events(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
 fn config_set_events(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     const INVALID: &str = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
     let [_, letters] = args.words()?;
-    let flags = EventFlags::parse(letters).ok_or_else(|| set_failed(EVENTS, INVALID))?;
+    let flags = EventFlags::parse(letters).ok_or_else(|| config_set_error(EVENTS, INVALID))?;
     db.open()?.store.set_event_flags(flags);
     reply.ok();
     Ok(())

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::items::{at_least, non_negative_count, owned_items};
+use super::items::{non_negative_count, owned_items, parse_at_least};
 use super::listing::{begin_scan_reply, choose, random_count, scan_elements};
 use super::prelude::*;
 use crate::spec::{Begin, Find};
@@ -50,20 +50,20 @@ fn members(set: Collection<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
 
 /// Returns true if Redis would use the `intset` encoding for these members, and therefore list them
 /// in ascending order.
-fn fit_intset<'a>(mut members: impl ExactSizeIterator<Item = &'a [u8]>) -> bool {
+fn fits_intset<'a>(mut members: impl ExactSizeIterator<Item = &'a [u8]>) -> bool {
     const INTEGERS_MAX: usize = 512;
     members.len() <= INTEGERS_MAX && members.all(|member| parse_i64(member).is_some())
 }
 
-/// Returns true if Redis would store this set as an `intset`. See [`fit_intset`].
+/// Returns true if Redis would store this set as an `intset`. See [`fits_intset`].
 pub(super) fn is_intset(set: Collection<'_>) -> bool {
-    fit_intset(members(set))
+    fits_intset(members(set))
 }
 
 /// Writes the members without a header. Small integer sets are sorted, because applications rely on
 /// that order.
 fn write_members(mut members: Members<'_>, reply: &mut ReplyWriter) {
-    if fit_intset(members.iter().copied()) {
+    if fits_intset(members.iter().copied()) {
         members.sort_by_cached_key(|member| parse_i64(member));
     }
     for member in members {
@@ -304,12 +304,12 @@ fn sdiff(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Out
 
 /// `SINTERCARD numkeys key [key …] [LIMIT limit]`
 fn sintercard(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let key_count = at_least(1, args.word()?, "ERR numkeys should be greater than 0")?;
+    let key_count = parse_at_least(1, args.word()?, "ERR numkeys should be greater than 0")?;
     let keys = args.take_command(key_count);
     let keys = keys.ok_or(error("ERR Number of keys can't be greater than number of args"))?;
     let mut limit = 0;
     while args.flag("limit") {
-        limit = at_least(0, args.word()?, "ERR LIMIT can't be negative")?;
+        limit = parse_at_least(0, args.word()?, "ERR LIMIT can't be negative")?;
     }
     args.end()?;
     let count_max = if limit == 0 { usize::MAX } else { limit };

@@ -109,14 +109,14 @@ struct Sort<'a> {
     reading_option: Option<&'static str>,
 }
 
-/// An item with its sort keys: `number` is compared first, then `text`.
-struct Weighted<'a> {
+/// An item with its sort keys: `parse_weight` is compared first, then `text`.
+struct WeightedItem<'a> {
     item: &'a [u8],
-    number: f64,
+    parse_weight: f64,
     text: Option<&'a [u8]>,
 }
 
-impl Counted for Weighted<'_> {
+impl Counted for WeightedItem<'_> {
     const BYTES: usize = 40;
 }
 
@@ -197,20 +197,20 @@ impl<'a> Sort<'a> {
         }
         let mut items = items_at(view, source, 0..len)?;
         if !self.keeps_order {
-            items = self.sorted(view, items, self.by, self.is_alpha)?;
+            items = self.sort_items(view, items, self.by, self.is_alpha)?;
         } else if self.destination.is_none() && is_intset(source) {
             items.sort_by_cached_key(|item| parse_i64(item));
         } else {
             // A set has no order to preserve, so sort it alphabetically, as Redis does for `STORE`
             // and in scripts.
-            items = self.sorted(view, items, Pattern::Item, true)?;
+            items = self.sort_items(view, items, Pattern::Item, true)?;
         }
         items.truncate(window.end);
         items.drain(..window.start);
         Ok(items)
     }
 
-    fn sorted<'v>(
+    fn sort_items<'v>(
         &self,
         view: View<'v>,
         items: Vec<&'v [u8]>,
@@ -219,20 +219,25 @@ impl<'a> Sort<'a> {
     ) -> Outcome<Vec<&'v [u8]>> {
         let comparisons_each = items.len().max(1).ilog2() as usize;
         // Sorting needs 50% extra scratch space.
-        view.budget().hold_items::<Weighted<'_>>(items.len() * 3 / 2)?;
+        view.budget().hold_items::<WeightedItem<'_>>(items.len() * 3 / 2)?;
         let mut all = Vec::with_capacity(items.len());
         for item in items {
             let weight = by.find(view, item)?;
             let length_steps = (item.len() + weight.unwrap_or_default().len()) / STEP_BYTES;
             view.spend((1 + length_steps) * (1 + comparisons_each))?;
             all.push(if is_alpha {
-                Weighted { item, number: 0.0, text: weight }
+                WeightedItem { item, parse_weight: 0.0, text: weight }
             } else {
-                Weighted { item, number: weight.map_or(Ok(0.0), number)?, text: Some(item) }
+                WeightedItem {
+                    item,
+                    parse_weight: weight.map_or(Ok(0.0), parse_weight)?,
+                    text: Some(item),
+                }
             });
         }
         all.sort_by(|one, other| {
-            let by_number = one.number.partial_cmp(&other.number).unwrap_or(Ordering::Equal);
+            let by_number =
+                one.parse_weight.partial_cmp(&other.parse_weight).unwrap_or(Ordering::Equal);
             let order = by_number.then_with(|| one.text.cmp(&other.text));
             if self.is_descending { order.reverse() } else { order }
         });
@@ -278,7 +283,7 @@ fn items_at<'a>(
     }
 }
 
-fn number(text: &[u8]) -> Outcome<f64> {
+fn parse_weight(text: &[u8]) -> Outcome<f64> {
     parse_decimal(text).ok_or(error("ERR One or more scores can't be converted into double"))
 }
 

@@ -9,7 +9,8 @@ mod remove;
 use super::listing::{begin_scan_reply, choose, random_count, scan_elements};
 use super::prelude::*;
 use super::scores::{
-    AddOptions, NOT_A_FLOAT, add_members, double, member, score_of, write_members, write_score,
+    AddOptions, NOT_A_FLOAT, add_members, member, parse_double, score_of, write_members,
+    write_score,
 };
 use crate::resp::DoubleText;
 use crate::spec::{Begin, Blocks, Find};
@@ -107,7 +108,8 @@ fn add(
     let count = args.len() / 2;
     let pairs = args.groups().filter(|_| count > 0).ok_or_else(syntax_error)?;
     check_options(options, count)?;
-    let members = pairs.map(|[score, name]| double(score, NOT_A_FLOAT).map(|score| (name, score)));
+    let members =
+        pairs.map(|[score, name]| parse_double(score, NOT_A_FLOAT).map(|score| (name, score)));
     for member in members.clone() {
         member?;
     }

@@ -1,6 +1,6 @@
 //! String commands. Those that treat a string as a number are in `counter.rs`.
 
-use super::expiry::{TimeFormat, invalid_time};
+use super::expiry::{TimeFormat, invalid_time_error};
 use super::prelude::*;
 use crate::keyspace::{Form, WrongType};
 use crate::resp::Command;
@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[key(1, "OW update")]),
     write("set", -3, GROWS, set).keys_at(&[Keys {
         notes: "RW and ACCESS due to the optional `GET` argument",
-        access_of: Some(access_of_set),
+        access_of: Some(set_key_access),
         ..key(1, "RW access update variable_flags")
     }]),
     write("setex", 4, GROWS, |args, db, reply| setex(args, db, reply, TimeFormat::SECONDS))
@@ -172,11 +172,11 @@ impl<'a> Options<'a> {
         let Some((form, text)) = self.time else { return Ok(None) };
         let time = integer(text)?;
         let deadline = form.deadline(time, now_ms).filter(|_| time > 0);
-        deadline.map(Some).ok_or_else(|| invalid_time(command))
+        deadline.map(Some).ok_or_else(|| invalid_time_error(command))
     }
 }
 
-fn access_of_set(command: Command<'_>) -> &'static str {
+fn set_key_access(command: Command<'_>) -> &'static str {
     let reads = |option: &[u8]| {
         ["get", "ifeq", "ifne"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()))
     };
@@ -224,17 +224,17 @@ fn set_with(
     let deadline = options.deadline(command, db.view().now_ms())?;
     let needs_old = condition != Condition::Always || keep_ttl || get;
     let old = if needs_old { db.find(key) } else { None };
-    let holds = condition.holds(old)?;
+    let is_met = condition.holds(old)?;
     let kept = old.filter(|_| keep_ttl).map_or(ExpiresAt::NEVER, Record::expires);
     match get {
         true => {
             let old = old.map(Record::string).transpose()?.map(|old| old.value);
             reply.bulk_or_null(old);
         }
-        false if holds => reply.ok(),
+        false if is_met => reply.ok(),
         false => reply.null(),
     }
-    if holds {
+    if is_met {
         db.put(with_default_encoding(key, value, deadline.unwrap_or(kept)))?;
         db.notify(Class::String, "set", key);
         if let Some(deadline) = deadline {
@@ -293,8 +293,9 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     let count = count.ok_or(error("ERR invalid numkeys value"))? as usize;
     let words = args.take_command(2 * count).ok_or(error("ERR wrong number of key-value pairs"))?;
     let (pairs, options) = (pairs(words.words())?, Options::parse(args)?);
-    let compares = matches!(options.condition, Condition::IfEqual(_) | Condition::IfDifferent(_));
-    if compares || options.get || options.persist {
+    let has_comparison =
+        matches!(options.condition, Condition::IfEqual(_) | Condition::IfDifferent(_));
+    if has_comparison || options.get || options.persist {
         return Err(syntax_error());
     }
     // Validate before `db.open()`, so that an invalid expiration time is rejected before the
@@ -407,7 +408,7 @@ fn delete_if(
     condition: Condition<'_>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let holds = condition.holds(db.find(key))?;
-    reply.integer((holds && db.delete(key)?).into());
+    let is_met = condition.holds(db.find(key))?;
+    reply.integer((is_met && db.delete(key)?).into());
     Ok(())
 }

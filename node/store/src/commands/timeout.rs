@@ -1,11 +1,12 @@
 //! Timeout parsing for blocking commands.
 
 use super::prelude::*;
-use super::scores::double;
+use super::scores::parse_double;
 
 /// Parses a timeout in seconds and returns it in milliseconds.
 pub(super) fn timeout_ms(seconds: &[u8]) -> Outcome<u64> {
-    let ms = (double(seconds, "ERR timeout is not a float or out of range")? * 1_000.0).ceil();
+    let ms =
+        (parse_double(seconds, "ERR timeout is not a float or out of range")? * 1_000.0).ceil();
     match ms {
         _ if ms < 0.0 => Err(error("ERR timeout is negative")),
         _ if ms >= i64::MAX as f64 => Err(error("ERR timeout is out of range")),

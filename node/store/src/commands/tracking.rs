@@ -181,11 +181,11 @@ pub(super) fn caching(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Resul
 
 /// `CLIENT GETREDIR`
 pub(super) fn getredir(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    Ok(Reply::Integer(shown_redirect(context.connection.tracking.as_ref())))
+    Ok(Reply::Integer(reported_redirect_id(context.connection.tracking.as_ref())))
 }
 
 /// Returns the redirect target's client ID, 0 without `REDIRECT`, or -1 if tracking is off.
-pub(super) fn shown_redirect(tracking: Option<&Tracking>) -> i64 {
+pub(super) fn reported_redirect_id(tracking: Option<&Tracking>) -> i64 {
     tracking.map_or(-1, |tracking| tracking.redirect.unwrap_or(0) as i64)
 }
 
@@ -195,7 +195,7 @@ pub(super) fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<
     let prefixes = tracking.map_or(&[][..], |tracking| &tracking.prefixes);
     Ok(Reply::map([
         ("flags", Reply::Set(Reply::bulks(tracking.map_or(vec!["off"], flags)))),
-        ("redirect", Reply::Integer(shown_redirect(tracking))),
+        ("redirect", Reply::Integer(reported_redirect_id(tracking))),
         ("prefixes", Reply::Array(Reply::bulks(prefixes))),
     ]))
 }

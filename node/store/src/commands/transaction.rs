@@ -63,8 +63,8 @@ impl<'a> Transaction<'a> {
     pub const NAME: &'static [u8] = b"MULTI";
 
     /// The reply to `EXEC` if none of the commands were executed.
-    pub fn discarded(because: &str) -> Reply {
-        Reply::error(format!("EXECABORT Transaction discarded because of: {because}"))
+    pub fn discard_error(reason: &str) -> Reply {
+        Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
     }
 
     pub fn record_multi(log: &CallLog, db: u8) {
@@ -137,15 +137,15 @@ pub(super) fn execute(
         return Ok(());
     };
     match ensure_all_permitted(View { store, execution }, &commands) {
-        Err(Stop::Error(Reply::Error(because))) => {
-            Transaction::discarded(&because).write(reply);
+        Err(Stop::Error(Reply::Error(reason))) => {
+            Transaction::discard_error(&reason).write(reply);
             return Ok(());
         }
         outcome => outcome?,
     }
     for Watch { db, key, slot } in watches {
-        let touched = store.was_changed_after(db, key, slot);
-        if rule!(TouchedKeyAbortsTransaction, touched) {
+        let was_modified = store.was_changed_after(db, key, slot);
+        if rule!(TouchedKeyAbortsTransaction, was_modified) {
             reply.null_array();
             return Ok(());
         }
@@ -169,7 +169,7 @@ pub(super) fn execute(
         let room_bytes = store.reply_bytes_max() - reply_bytes;
         let outcome =
             reply.with_room(room_bytes, |reply| execute_one(store, execution, *command, reply));
-        let continues = outcome.is_ok() || rule!(TransactionContinuesAfterError, true);
+        let should_continue = outcome.is_ok() || rule!(TransactionContinuesAfterError, true);
         match write_error(outcome, reply) {
             Err(Stop::Limit(limit)) if !rule!(LimitAbortsEntireRequest, true) => {
                 reply.error(&store.limit_error(limit))
@@ -179,7 +179,7 @@ pub(super) fn execute(
         reply_bytes += reply.len_bytes() - start;
         check_reply(store, reply_bytes)?;
         store.keyspace.compact(&mut compaction);
-        if !continues {
+        if !should_continue {
             break;
         }
     }

@@ -140,13 +140,13 @@ impl<K: Key, V: Value> Tree<K, V> {
     }
 
     pub(crate) fn get(&self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&V> {
-        let (mut tree, mut wanted) = (self, SearchKey::new(key));
+        let (mut tree, mut search_key) = (self, SearchKey::new(key));
         loop {
             match &*tree.node {
                 Node::Leaf(entries) => {
-                    return Some(&entries[wanted.entry(entries, compare).ok()?].1);
+                    return Some(&entries[search_key.entry(entries, compare).ok()?].1);
                 }
-                Node::Branch(children) => tree = &children[wanted.child(children, &compare)].1,
+                Node::Branch(children) => tree = &children[search_key.child(children, &compare)].1,
             }
         }
     }
@@ -171,23 +171,23 @@ impl<K: Key, V: Value> Tree<K, V> {
     pub(crate) fn prefetch(&self, keys: impl Iterator<Item = K>) {
         let mut searches = Vec::from_iter(keys.map(|key| (&*self.node, SearchKey::new(key))));
         while !searches.is_empty() {
-            searches.retain_mut(|(node, wanted)| match node {
+            searches.retain_mut(|(node, search_key)| match node {
                 Node::Leaf(entries) => {
-                    if let Ok(at) = wanted.entry(entries, |_| Ordering::Equal) {
+                    if let Ok(at) = search_key.entry(entries, |_| Ordering::Equal) {
                         entries[at].1.prefetch(PREFETCH_BYTES);
                     }
                     false
                 }
                 Node::Branch(children) => {
-                    *node = &children[wanted.child(children, |_| Ordering::Equal)].1.node;
+                    *node = &children[search_key.child(children, |_| Ordering::Equal)].1.node;
                     prefetch(*node, 1);
                     true
                 }
             });
-            for (node, wanted) in &searches {
+            for (node, search_key) in &searches {
                 match node {
-                    Node::Leaf(entries) => wanted.prefetch(entries),
-                    Node::Branch(children) => wanted.prefetch(children),
+                    Node::Leaf(entries) => search_key.prefetch(entries),
+                    Node::Branch(children) => search_key.prefetch(children),
                 }
             }
         }
@@ -195,14 +195,14 @@ impl<K: Key, V: Value> Tree<K, V> {
 
     /// Looks up a value for modification. The caller must not change the value's weight.
     pub(crate) fn get_mut(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&mut V> {
-        let (mut tree, mut wanted) = (self, SearchKey::new(key));
+        let (mut tree, mut search_key) = (self, SearchKey::new(key));
         loop {
             match Arc::make_mut(&mut tree.node) {
                 Node::Leaf(entries) => {
-                    return wanted.entry(entries, compare).ok().map(|at| &mut entries[at].1);
+                    return search_key.entry(entries, compare).ok().map(|at| &mut entries[at].1);
                 }
                 Node::Branch(children) => {
-                    let at = wanted.child(children, &compare);
+                    let at = search_key.child(children, &compare);
                     tree = &mut children[at].1;
                 }
             }
@@ -236,15 +236,15 @@ impl<K: Key, V: Value> Tree<K, V> {
     /// Returns the matching entry's rank (its index in sort order), or the rank at which it would
     /// be inserted.
     pub(crate) fn rank_of(&self, key: K, compare: impl Fn(&V) -> Ordering) -> usize {
-        let (mut tree, mut wanted, mut before) = (self, SearchKey::new(key), 0);
+        let (mut tree, mut search_key, mut before) = (self, SearchKey::new(key), 0);
         loop {
             match &*tree.node {
                 Node::Leaf(entries) => {
-                    let (Ok(at) | Err(at)) = wanted.entry(entries, compare);
+                    let (Ok(at) | Err(at)) = search_key.entry(entries, compare);
                     return before + at;
                 }
                 Node::Branch(children) => {
-                    let at = wanted.child(children, &compare);
+                    let at = search_key.child(children, &compare);
                     before += len_of(&children[..at]);
                     tree = &children[at].1;
                 }
@@ -304,22 +304,22 @@ impl<K: Key, V: Value> Tree<K, V> {
     /// this node was split.
     fn insert_below(
         &mut self,
-        mut wanted: SearchKey<K>,
+        mut search_key: SearchKey<K>,
         value: V,
         compare: impl Fn(&V, &V) -> Ordering,
     ) -> (Option<V>, Option<(K, Self)>) {
         self.weight += value.weight();
         let (old, upper) = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(entries) => match wanted.entry(entries, |old| compare(old, &value)) {
+            Node::Leaf(entries) => match search_key.entry(entries, |old| compare(old, &value)) {
                 Ok(at) => (Some(std::mem::replace(&mut entries[at].1, value)), None),
                 Err(at) => {
-                    let upper = insert_or_split(entries, at, (wanted.key, value));
+                    let upper = insert_or_split(entries, at, (search_key.key, value));
                     (None, upper.map(|upper| (upper[0].0, Tree::of(Node::Leaf(upper)))))
                 }
             },
             Node::Branch(children) => {
-                let at = wanted.child(children, |old| compare(old, &value));
-                let (old, child) = children[at].1.insert_below(wanted, value, compare);
+                let at = search_key.child(children, |old| compare(old, &value));
+                let (old, child) = children[at].1.insert_below(search_key, value, compare);
                 let upper = child.and_then(|child| insert_or_split(children, at + 1, child));
                 (old, upper.map(|upper| (upper[0].0, Tree::of(Node::Branch(upper)))))
             }
@@ -347,14 +347,14 @@ impl<K: Key, V: Value> Tree<K, V> {
 
     fn remove_below(
         &mut self,
-        mut wanted: SearchKey<K>,
+        mut search_key: SearchKey<K>,
         compare: impl Fn(&V) -> Ordering,
     ) -> Option<V> {
         let old = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(entries) => entries.remove(wanted.entry(entries, compare).ok()?).1,
+            Node::Leaf(entries) => entries.remove(search_key.entry(entries, compare).ok()?).1,
             Node::Branch(children) => {
-                let at = wanted.child(children, &compare);
-                let old = children[at].1.remove_below(wanted, compare)?;
+                let at = search_key.child(children, &compare);
+                let old = children[at].1.remove_below(search_key, compare)?;
                 if children[at].1.len == 0 {
                     // Removing the first child must not change the key at which this branch's range
                     // starts.

@@ -119,21 +119,21 @@ pub(super) struct Undo {
 impl Keyspace {
     /// Adds a change to the undo log, or finalizes it immediately if changes are not being
     /// recorded. Must be called after each change.
-    pub(super) fn changed(&mut self, db: u8, position: Position, change: Change) {
-        if !self.records_changes() {
-            return self.complete(db, position, change);
+    pub(super) fn record_change(&mut self, db: u8, position: Position, change: Change) {
+        if !self.is_recording_changes() {
+            return self.finalize_change(db, position, change);
         }
         self.undo.old_bytes += change.memory_bytes();
         self.undo.changes.push((db, position, change));
     }
 
-    pub(crate) fn records_changes(&self) -> bool {
+    pub(crate) fn is_recording_changes(&self) -> bool {
         self.undo.bytes_before.is_some()
     }
 
     /// Starts recording changes in the undo log. Returns the number of changes already recorded.
     pub(crate) fn begin_changes(&mut self) -> usize {
-        if !self.records_changes() {
+        if !self.is_recording_changes() {
             self.undo.bytes_before = Some(self.memory_bytes());
         }
         self.recorded_count()
@@ -155,7 +155,7 @@ impl Keyspace {
     pub(crate) fn commit_changes(&mut self) {
         let mut changes = std::mem::take(&mut self.undo).changes;
         for (db, position, change) in changes.drain(..) {
-            self.complete(db, position, change);
+            self.finalize_change(db, position, change);
         }
         changes.shrink_to(CAPACITY_KEPT);
         self.undo.changes = changes;
@@ -201,7 +201,7 @@ impl Keyspace {
 
     /// Performs the irreversible part of a change: marks the key as modified for `WATCH`, and frees
     /// the old value.
-    fn complete(&mut self, db: u8, position: Position, change: Change) {
+    fn finalize_change(&mut self, db: u8, position: Position, change: Change) {
         // `change_count` is used to estimate how many tree nodes were copied on write. Publishing a
         // message copies none, so it does not count.
         self.change_count += u64::from(!matches!(change, Change::Published(_) | Change::Event(_)));

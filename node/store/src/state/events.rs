@@ -187,7 +187,7 @@ impl Store {
 
     fn publish_event(&mut self, channel: &[u8], payload: &[u8]) {
         if self.events.command_bytes > self.reply_bytes_max() {
-            return self.keyspace.lose_event();
+            return self.keyspace.record_lost_event();
         }
         let log = CallLog::default();
         let steps_left = STEPS_MAX - self.events.entry_steps;
@@ -202,7 +202,7 @@ impl Store {
                 self.events.command_bytes += message.memory_bytes();
                 self.keyspace.publish_event(message);
             }
-            Err(_) => self.keyspace.lose_event(),
+            Err(_) => self.keyspace.record_lost_event(),
         }
     }
 }

@@ -145,7 +145,7 @@ impl Store {
         &mut self,
         change: impl FnOnce(&mut Store) -> Outcome<T>,
     ) -> Outcome<T> {
-        let is_outermost = !self.keyspace.records_changes();
+        let is_outermost = !self.keyspace.is_recording_changes();
         let earlier_count = self.keyspace.begin_changes();
         let event_flags = self.events.flags;
         let outcome = change(self);
@@ -178,8 +178,8 @@ impl Store {
             Consumption::Deletes => data_bytes_max / 32,
             Consumption::Takes => data_bytes_max / 16,
         };
-        let exceeds = self.memory_bytes().saturating_sub(reserve_bytes) > data_bytes_max;
-        if exceeds && self.bytes_without_scripts() > bytes_before {
+        let exceeds_limit = self.memory_bytes().saturating_sub(reserve_bytes) > data_bytes_max;
+        if exceeds_limit && self.bytes_without_scripts() > bytes_before {
             return Err(Limit::Data.into());
         }
         Ok(())

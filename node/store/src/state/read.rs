@@ -84,7 +84,7 @@ impl<'a> View<'a> {
         if rule!(ReadWaitsForTimeMark, live.is_some_and(is_past)) {
             return Err(Stop::PastDeadline);
         }
-        if self.execution.log().looked_up(live.is_some()) {
+        if self.execution.log().record_lookup(live.is_some()) {
             // The client may cache this key, so record it for `CLIENT TRACKING`.
             self.execution.log().with_read_keys(|list| {
                 list.add(self.store.keyspace.key_id(self.execution.db.get(), key), Some(key));

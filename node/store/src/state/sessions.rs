@@ -104,7 +104,7 @@ impl Store {
             let position = self.eviction_candidate(shard, user_id).ok_or(TooManySessions)?;
             self.sessions.remove(index, position);
         }
-        self.use_number(ChunkId { session: id, number: 0 }, false, user_id);
+        self.use_sequence_number(ChunkId { session: id, number: 0 }, false, user_id);
         Ok(())
     }
 
@@ -147,7 +147,7 @@ impl Store {
             self.accepts_chunk(id),
             "{id:?} was executed, but its session is missing or has already used this number"
         );
-        self.use_number(id, true, user_id);
+        self.use_sequence_number(id, true, user_id);
     }
 
     /// Returns the final outcome of a gateway's chunk of commands. If the chunk has not been
@@ -162,7 +162,7 @@ impl Store {
             );
         };
         let was_executed = session.was_executed && session.last_number == id.number;
-        rule!(SettleMakesNumberVoid, self.use_number(id, was_executed, session.user_id));
+        rule!(SettleMakesNumberVoid, self.use_sequence_number(id, was_executed, session.user_id));
         if was_executed { Settled::Executed } else { Settled::Void }
     }
 
@@ -175,7 +175,7 @@ impl Store {
         shard.get(shard.binary_search_by_key(&id, |session| session.id).ok()?)
     }
 
-    fn use_number(&mut self, id: ChunkId, was_executed: bool, user_id: UserId) {
+    fn use_sequence_number(&mut self, id: ChunkId, was_executed: bool, user_id: UserId) {
         if let Some(previous) = self.session(id.session) {
             let is_repeated =
                 id.number == previous.last_number && was_executed == previous.was_executed;

@@ -134,7 +134,7 @@ impl Users {
     }
 
     /// Returns the user as it would be after the change, or `None` if the change removes it.
-    fn changed(&self, name: &str, change: UserChange) -> Result<Option<User>, String> {
+    fn user_after_change(&self, name: &str, change: UserChange) -> Result<Option<User>, String> {
         let known = self.named(name.as_bytes()).map(|(user, _)| user.clone());
         let mut user = match (known, &change) {
             (Some(_), UserChange::Add { .. }) => {
@@ -207,7 +207,7 @@ impl Store {
                 self.users.revision
             )));
         }
-        match self.users.changed(&name, change).map_err(UsersError::Invalid)? {
+        match self.users.user_after_change(&name, change).map_err(UsersError::Invalid)? {
             Some(user) => self.put_users_record(name.as_bytes(), user),
             None => _ = self.keyspace.remove(USERS, name.as_bytes()),
         }

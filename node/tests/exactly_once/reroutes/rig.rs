@@ -151,7 +151,7 @@ impl Rig {
             .map(|(socket, _)| socket)
             .next()
             .expect("the client has an upstream connection");
-        self.gateway.failed(self.now_us(), oldest, "reset");
+        self.gateway.on_error(self.now_us(), oldest, "reset");
         // The new connection is slow, and the neighbor writes again in the meantime.
         self.process_outputs();
         let newest = self.wires.values().last().expect("the client has a new upstream connection");
@@ -179,7 +179,7 @@ impl Rig {
         for line in lines.split("; ") {
             put_command(&mut bytes, Vec::from_iter(line.split(' ').map(str::as_bytes)).into_iter());
         }
-        self.gateway.received(self.now_us(), client, &bytes);
+        self.gateway.on_received(self.now_us(), client, &bytes);
     }
 
     pub(crate) fn ask(&mut self, lines: &str) -> String {
@@ -222,7 +222,7 @@ impl Rig {
 
     pub(crate) fn retransmit_heartbeat(&mut self, index: usize) {
         let found = self.wires.iter().find(|(_, wire)| wire.is_heartbeat && wire.index == index);
-        self.gateway.retransmitted(*found.expect("each node gets heartbeats").0);
+        self.gateway.on_retransmission(*found.expect("each node gets heartbeats").0);
     }
 
     /// Returns the node index of every upstream connection, whether dedicated or shared.
@@ -231,7 +231,7 @@ impl Rig {
     }
 
     pub(crate) fn hang_up(&mut self) {
-        self.gateway.ended(self.now_us(), self.client);
+        self.gateway.on_eof(self.now_us(), self.client);
     }
 
     /// Like [`Rig::hang_up`], but the gateway only notices when it next reads from the client.
@@ -249,7 +249,7 @@ impl Rig {
         }
         self.leader = self.cluster.leader();
         for socket in std::mem::take(&mut self.wires).into_keys() {
-            self.gateway.ended(self.now_us(), socket);
+            self.gateway.on_eof(self.now_us(), socket);
         }
     }
 
@@ -329,7 +329,7 @@ impl Rig {
 
     fn write(&mut self, socket: Socket) {
         let mut bytes = self.gateway.unsent(socket).to_vec();
-        self.gateway.sent(socket, bytes.len());
+        self.gateway.on_sent(socket, bytes.len());
         if socket == self.client {
             return self.received.extend(bytes);
         }
@@ -340,7 +340,7 @@ impl Rig {
             return received.extend(bytes);
         }
         if self.cut_at_break(socket, Direction::ToNode, &mut bytes) {
-            self.gateway.failed(self.now_us(), socket, "reset");
+            self.gateway.on_error(self.now_us(), socket, "reset");
         }
         self.wires.get_mut(&socket).unwrap().unread.extend(bytes);
     }
@@ -360,9 +360,9 @@ impl Rig {
         let (is_closing, mut bytes) = (client.is_closing(), client.take_replies());
         data.clients.table.recount(id);
         let breaks = self.cut_at_break(socket, Direction::FromNode, &mut bytes);
-        self.gateway.received(self.now_us(), socket, &bytes);
+        self.gateway.on_received(self.now_us(), socket, &bytes);
         if breaks || is_closing {
-            self.gateway.ended(self.now_us(), socket);
+            self.gateway.on_eof(self.now_us(), socket);
         }
         !bytes.is_empty()
     }

@@ -213,7 +213,7 @@ impl Simulation {
             (Direction::ToGateway, None) => {}
             (Direction::ToGateway, Some(socket)) => {
                 self.trace(|| format!("wire {} EOF at the gateway", connection.0));
-                self.at_gateway(gateway, |gateway, now_us| gateway.ended(now_us, socket));
+                self.at_gateway(gateway, |gateway, now_us| gateway.on_eof(now_us, socket));
             }
             // Postpone the node's EOF until the gateway has closed its end, so that the gateway
             // notices a broken connection first.

@@ -23,9 +23,9 @@ impl Process {
 
     pub fn receive(&mut self, now: Now, to: NodeId, from: NodeId, frame: &Bytes) {
         self.connections.met(from);
-        self.decoder.spare().extend_from_slice(frame);
+        self.decoder.receive_buffer().extend_from_slice(frame);
         let read = self.decoder.next_frame();
-        assert_eq!(self.decoder.spare().len(), 0, "more than one frame from {from}");
+        assert_eq!(self.decoder.receive_buffer().len(), 0, "more than one frame from {from}");
         match read {
             Ok(Some(Frame::Paxos(message))) => {
                 self.connections.heard(from, &message);
@@ -41,7 +41,7 @@ impl Process {
             }
             Ok(Some(Frame::States(states))) => {
                 self.node.receive_states(from, states);
-                if self.node.divergence.has_wanted() {
+                if self.node.divergence.has_slots_to_send() {
                     self.send_states();
                 }
             }
@@ -223,7 +223,7 @@ impl Process {
         };
         if let Some(append) = Append::of(&mut effects, &disks) {
             self.state.add_unsynced(append.len_bytes(), now.mono_us);
-            self.appender.take(append);
+            self.appender.enqueue(append);
             if self.broken == Some(Broken::SpeaksBeforeSync) {
                 self.node.synced(now, effects.position);
                 result.synced = Some(effects.position);
@@ -244,7 +244,8 @@ impl Process {
         }
         effects.notes.iter().for_each(|note| self.shutdown.on_note(&self.node, now, note));
         result.notes.append(&mut effects.notes);
-        result.may_exit = self.stops_immediately || self.shutdown.is_over(&self.node, now);
+        result.may_exit =
+            self.stops_immediately || self.shutdown.is_transfer_wait_over(&self.node, now);
         self.connections.follow(
             now,
             self.node.configuration(),

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::search::{Bound, Search};
-use super::{Verdict, objects};
+use super::{Verdict, group_by_object};
 use crate::history::{Action, History, Operation, Outcome};
 
 /// Time limit for shrinking. If it runs out, the counterexample is longer than necessary.
@@ -20,9 +20,10 @@ const SHORT_ENOUGH: usize = 3;
 /// have violations, returns the shortest list. Returns an empty list if there is no violation.
 pub fn contradiction(history: &History) -> Vec<Operation> {
     let deadline = Instant::now() + TIME_LIMIT;
-    let done = history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
+    let not_failed =
+        history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
     let mut shortest = Vec::new();
-    for (_, operations) in objects(done.collect()) {
+    for (_, operations) in group_by_object(not_failed.collect()) {
         let operations: Vec<Operation> = operations.into_iter().cloned().collect();
         if !is_violated(&operations, deadline) {
             continue;
@@ -50,10 +51,10 @@ fn shrink(mut operations: Vec<Operation>, deadline: Instant) -> Vec<Operation> {
         size = size.div_ceil(2);
         for start in (0..operations.len()).step_by(size) {
             let end = operations.len().min(start + size);
-            let mut fewer = operations.clone();
-            fewer[start..end].iter_mut().for_each(|one| one.outcome = Outcome::Unknown);
-            if fewer != operations && is_violated(&fewer, deadline) {
-                operations = fewer;
+            let mut candidate = operations.clone();
+            candidate[start..end].iter_mut().for_each(|one| one.outcome = Outcome::Unknown);
+            if candidate != operations && is_violated(&candidate, deadline) {
+                operations = candidate;
             }
         }
     }
@@ -64,7 +65,7 @@ fn shrink(mut operations: Vec<Operation>, deadline: Instant) -> Vec<Operation> {
 
 fn is_violated(operations: &[Operation], deadline: Instant) -> bool {
     let bound = Bound { configurations_max: CONFIGURATIONS_MAX, deadline };
-    objects(operations.iter().collect()).into_iter().any(|(keys, operations)| {
+    group_by_object(operations.iter().collect()).into_iter().any(|(keys, operations)| {
         matches!(Search::new(keys, &operations).run(bound), Verdict::Violated(_))
     })
 }

@@ -61,7 +61,7 @@ struct Configuration {
 }
 
 impl Configuration {
-    fn placed(&self) -> usize {
+    fn placed_count(&self) -> usize {
         self.first_open + self.beyond.len()
     }
 
@@ -105,8 +105,13 @@ impl<'a> Search<'a> {
             }
         }
         definite.sort_by_key(|definite| definite.operation.invoked_ns);
-        let maybes = indeterminate_groups(&keys, operations, unknown);
-        Search { keys, definite, indeterminate_groups: maybes, operations_count: operations.len() }
+        let unknown_groups = indeterminate_groups(&keys, operations, unknown);
+        Search {
+            keys,
+            definite,
+            indeterminate_groups: unknown_groups,
+            operations_count: operations.len(),
+        }
     }
 
     pub(super) fn run(&self, bound: Bound) -> Verdict {
@@ -116,10 +121,10 @@ impl<'a> Search<'a> {
         let mut visited = HashSet::from([start.clone()]);
         let mut open = vec![start];
         while let Some(configuration) = open.pop() {
-            if configuration.placed() == self.definite.len() {
+            if configuration.placed_count() == self.definite.len() {
                 return Verdict::Holds;
             }
-            if configuration.placed() > deepest.placed() {
+            if configuration.placed_count() > deepest.placed_count() {
                 deepest = configuration.clone();
             }
             for next in self.successors(&configuration) {
@@ -128,21 +133,22 @@ impl<'a> Search<'a> {
                     open.push(next);
                 }
             }
-            let late = visited.len().is_multiple_of(256) && Instant::now() >= bound.deadline;
-            if late || visited.len() >= bound.configurations_max {
+            let is_past_deadline =
+                visited.len().is_multiple_of(256) && Instant::now() >= bound.deadline;
+            if is_past_deadline || visited.len() >= bound.configurations_max {
                 return Verdict::Unknown(format!(
                     "key {}: inconclusive because the search over {} operations reached its limit \
                      after {} states",
-                    self.names(),
+                    self.key_names(),
                     self.operations_count,
                     visited.len()
                 ));
             }
         }
-        Verdict::Violated(format!("key {}: {}", self.names(), self.explain(&deepest)))
+        Verdict::Violated(format!("key {}: {}", self.key_names(), self.explain(&deepest)))
     }
 
-    fn names(&self) -> String {
+    fn key_names(&self) -> String {
         let names: Vec<_> = self.keys.iter().map(|key| String::from_utf8_lossy(key)).collect();
         names.join(", ")
     }
@@ -211,16 +217,16 @@ impl<'a> Search<'a> {
             let steps = steps.collect::<Vec<_>>().join(", ");
             format!("client {} {steps} at {from_us}..{to_us} us", operation.client)
         });
-        let held = deepest.values.iter().map(|value| match value {
+        let current_values = deepest.values.iter().map(|value| match value {
             None => "nothing".into(),
             Some(value) => String::from_utf8_lossy(value),
         });
         format!(
             "no order of the operations explains all responses. After {} of {} operations, the \
              value is {}, and none of these operations can be next: {}",
-            deepest.placed(),
+            deepest.placed_count(),
             self.definite.len(),
-            held.collect::<Vec<_>>().join(", "),
+            current_values.collect::<Vec<_>>().join(", "),
             stuck.collect::<Vec<_>>().join("; ")
         )
     }
@@ -258,15 +264,15 @@ fn indeterminate_groups(
     // All values that a client read, or compared against with `SET … IFEQ`.
     let mut observed: HashSet<&Bytes> = HashSet::new();
     // Keys modified by `INCR` or `APPEND`.
-    let mut counted: HashSet<&Bytes> = HashSet::new();
+    let mut incremental_keys: HashSet<&Bytes> = HashSet::new();
     for operation in all {
         if let Outcome::Ok(response) = &operation.outcome {
-            observed.extend(read(response));
+            observed.extend(values_read(response));
         }
         for (key, action) in operation.steps() {
             match action {
                 Action::SetIfEq(expected, _) => drop(observed.insert(expected)),
-                Action::Incr | Action::Append(_) => drop(counted.insert(key)),
+                Action::Incr | Action::Append(_) => drop(incremental_keys.insert(key)),
                 _ => {}
             }
         }
@@ -276,7 +282,7 @@ fn indeterminate_groups(
         let mut steps = steps(keys, operation);
         for (key, action) in &mut steps {
             if let Action::Set(value) | Action::SetIfEq(_, value) = action
-                && !counted.contains(keys[*key])
+                && !incremental_keys.contains(keys[*key])
                 && !observed.contains(value)
             {
                 // No response depends on this value. Replace it with a placeholder, so that
@@ -293,10 +299,10 @@ fn indeterminate_groups(
     indeterminate_groups
 }
 
-fn read(response: &Response) -> Vec<&Bytes> {
+fn values_read(response: &Response) -> Vec<&Bytes> {
     match response {
         Response::Value(value) => value.iter().collect(),
-        Response::All(responses) => responses.iter().flat_map(read).collect(),
+        Response::All(responses) => responses.iter().flat_map(values_read).collect(),
         Response::Stored | Response::Number(_) => Vec::new(),
     }
 }

@@ -94,36 +94,36 @@ pub struct Actor {
     /// allows it.
     pub stay_ms: u64,
     pipelines: VecDeque<Vec<Step>>,
-    asked: VecDeque<Pending>,
+    pending_requests: VecDeque<Pending>,
     /// Whether this is the final producer, which is the only actor that still sends requests after
     /// [`Record::end`].
     is_last: bool,
     has_failed: bool,
 }
 
-fn pick<T: Copy>(below: RandomBelow<'_>, items: &[T]) -> T {
-    items[below(items.len() as u64) as usize]
+fn pick<T: Copy>(random_below: RandomBelow<'_>, items: &[T]) -> T {
+    items[random_below(items.len() as u64) as usize]
 }
 
 impl Record {
     /// Starts a round and returns its actors. The caller connects each one to a random node.
-    pub fn begin_round(&mut self, below: RandomBelow<'_>) -> Vec<Actor> {
-        let (round, kinds_of_pops) = (self.rounds.len(), pick(below, &ROUNDS));
+    pub fn begin_round(&mut self, random_below: RandomBelow<'_>) -> Vec<Actor> {
+        let (round, kinds_of_pops) = (self.rounds.len(), pick(random_below, &ROUNDS));
         self.rounds.push(Round::default());
-        if kinds_of_pops[0] != [Queue::Stream] && below(6) == 0 {
+        if kinds_of_pops[0] != [Queue::Stream] && random_below(6) == 0 {
             return (0..4).map(|_| Actor::busy_worker(round, kinds_of_pops[0])).collect();
         }
         let mut actors = Vec::new();
-        for _ in 0..2 + below(3) {
-            actors.push(Actor::worker(round, pick(below, kinds_of_pops), below));
+        for _ in 0..2 + random_below(3) {
+            actors.push(Actor::worker(round, pick(random_below, kinds_of_pops), random_below));
         }
-        for _ in 0..1 + below(2) {
-            actors.push(Actor::producer(round, &kinds_of_pops.concat(), below));
+        for _ in 0..1 + random_below(2) {
+            actors.push(Actor::producer(round, &kinds_of_pops.concat(), random_below));
         }
-        if below(3) == 0 {
-            let pipelines = vec![vec![Step::Subscribe(pick(below, &SUBSCRIPTIONS))]];
-            let stay_ms = if below(2) == 0 { below(1_000) } else { LONG_STAY_MS };
-            actors.push(Actor::new(pipelines, below(60), stay_ms));
+        if random_below(3) == 0 {
+            let pipelines = vec![vec![Step::Subscribe(pick(random_below, &SUBSCRIPTIONS))]];
+            let stay_ms = if random_below(2) == 0 { random_below(1_000) } else { LONG_STAY_MS };
+            actors.push(Actor::new(pipelines, random_below(60), stay_ms));
         }
         actors
     }
@@ -141,7 +141,7 @@ impl Record {
 
     /// Returns the Redis commands that read all queues. Pass their replies to
     /// [`Record::record_remaining`].
-    pub fn reads(&self) -> Vec<Command> {
+    pub fn queue_read_commands(&self) -> Vec<Command> {
         let mut commands = Vec::new();
         for (round, queue) in self.used_queues() {
             let key = queue.key(round);
@@ -157,7 +157,7 @@ impl Record {
         commands
     }
 
-    /// Records what is left in the queues, from the replies to [`Record::reads`].
+    /// Records what is left in the queues, from the replies to [`Record::queue_read_commands`].
     pub fn record_remaining(&mut self, replies: &[Reply]) {
         self.rounds.iter_mut().for_each(|round| round.remaining.clear());
         let mut replies = replies.iter();
@@ -168,8 +168,13 @@ impl Record {
                 // Reading a stream entry does not remove it, but marks it as pending. Only entries
                 // that are not pending count as remaining.
                 let pending = next();
-                left.retain(|entry| pending.iter().all(|it| at(it, &[0]) != at(entry, &[0])));
-                left = left.into_iter().map(|entry| at(entry, &[1, 1]).unwrap_or(entry)).collect();
+                left.retain(|entry| {
+                    pending.iter().all(|it| nested_item(it, &[0]) != nested_item(entry, &[0]))
+                });
+                left = left
+                    .into_iter()
+                    .map(|entry| nested_item(entry, &[1, 1]).unwrap_or(entry))
+                    .collect();
             }
             for reply in left {
                 match element(round, reply) {
@@ -208,22 +213,22 @@ impl Round {
 
 impl Actor {
     fn new(pipelines: Vec<Vec<Step>>, think_ms: u64, stay_ms: u64) -> Actor {
-        let (pipelines, asked) = (pipelines.into(), VecDeque::new());
-        Actor { think_ms, stay_ms, pipelines, asked, is_last: false, has_failed: false }
+        let (pipelines, pending_requests) = (pipelines.into(), VecDeque::new());
+        Actor { think_ms, stay_ms, pipelines, pending_requests, is_last: false, has_failed: false }
     }
 
-    fn worker(round: usize, queues: &'static [Queue], below: RandomBelow<'_>) -> Actor {
+    fn worker(round: usize, queues: &'static [Queue], random_below: RandomBelow<'_>) -> Actor {
         let mut pipelines = Vec::new();
         if queues == [Queue::Stream] {
             pipelines.push(vec![Step::CreateGroup { round }]);
         }
-        for _ in 0..1 + below(2) {
-            let pop = Step::Pop { round, queues, timeout_ms: pick(below, &TIMEOUTS_MS) };
-            pipelines.push(if below(4) == 0 { vec![pop, Step::Read] } else { vec![pop] });
+        for _ in 0..1 + random_below(2) {
+            let pop = Step::Pop { round, queues, timeout_ms: pick(random_below, &TIMEOUTS_MS) };
+            pipelines.push(if random_below(4) == 0 { vec![pop, Step::Read] } else { vec![pop] });
         }
         // Some workers disconnect in the middle of the round.
-        let stay_ms = if below(8) == 0 { below(100) } else { LONG_STAY_MS };
-        Actor::new(pipelines, below(20), stay_ms)
+        let stay_ms = if random_below(8) == 0 { random_below(100) } else { LONG_STAY_MS };
+        Actor::new(pipelines, random_below(20), stay_ms)
     }
 
     /// Returns a worker that pushes and pops without pausing. Several such workers run in lockstep,
@@ -236,25 +241,25 @@ impl Actor {
         Actor::new(pipelines.into(), 0, LONG_STAY_MS)
     }
 
-    fn producer(round: usize, queues: &[Queue], below: RandomBelow<'_>) -> Actor {
+    fn producer(round: usize, queues: &[Queue], random_below: RandomBelow<'_>) -> Actor {
         let mut pipelines = Vec::new();
-        for _ in 0..1 + below(2) {
-            let mut steps = vec![Step::Publish(pick(below, &CHANNELS))];
-            for _ in 0..1 + below(2) {
-                steps.push(Step::Push { round, queue: pick(below, queues) });
+        for _ in 0..1 + random_below(2) {
+            let mut steps = vec![Step::Publish(pick(random_below, &CHANNELS))];
+            for _ in 0..1 + random_below(2) {
+                steps.push(Step::Push { round, queue: pick(random_below, queues) });
             }
             pipelines.push(steps);
         }
         // Some producers pause for seconds, so that they push during or after a fault on the nodes
         // where clients are blocked.
-        let think_ms_max = pick(below, &[60, 60, 60, 60, 60, 1_000, 1_000, 8_000]);
-        let think_ms = below(think_ms_max);
+        let think_ms_max = pick(random_below, &[60, 60, 60, 60, 60, 1_000, 1_000, 8_000]);
+        let think_ms = random_below(think_ms_max);
         Actor::new(pipelines, think_ms, LONG_STAY_MS)
     }
 
     /// Whether the actor expects more replies or messages before it sends again.
-    pub fn waits(&self) -> bool {
-        !self.asked.is_empty()
+    pub fn is_waiting(&self) -> bool {
+        !self.pending_requests.is_empty()
     }
 
     /// Whether any of this actor's requests was rejected or got no reply.
@@ -263,23 +268,23 @@ impl Actor {
     }
 
     pub fn is_subscribed(&self, record: &Record) -> bool {
-        let Some(Pending::Subscribe(index)) = self.asked.front() else { return false };
+        let Some(Pending::Subscribe(index)) = self.pending_requests.front() else { return false };
         record.subscribers[*index].request.is_done()
     }
 
     /// Whether a long-lived actor is waiting for a reply that must arrive even without another
     /// push.
     pub(super) fn is_owed_a_reply(&self, record: &Record) -> bool {
-        match self.asked.front() {
+        match self.pending_requests.front() {
             _ if self.stay_ms < LONG_STAY_MS => false,
             Some(&Pending::Pop { round, index }) => record.rounds[round].pops[index].timeout_ms > 0,
-            _ => self.waits() && !self.is_subscribed(record),
+            _ => self.is_waiting() && !self.is_subscribed(record),
         }
     }
 
     /// Returns the kind of incident to report if the connection is lost now.
     pub(super) fn incident_if_closed(&self) -> IncidentKind {
-        match self.asked.front() {
+        match self.pending_requests.front() {
             Some(Pending::Pop { .. }) => IncidentKind::WaiterClosed,
             Some(Pending::Subscribe(_)) => IncidentKind::SubscriberClosed,
             _ => IncidentKind::UnknownOutcome,
@@ -288,7 +293,7 @@ impl Actor {
 
     /// Whether the actor may disconnect. Returns false if the final check needs this connection.
     pub fn may_leave(&self, record: &Record) -> bool {
-        match self.asked.front() {
+        match self.pending_requests.front() {
             _ if self.stay_ms < LONG_STAY_MS => true,
             Some(&Pending::Pop { round, index }) => {
                 let round = &record.rounds[round];
@@ -307,12 +312,12 @@ impl Actor {
         }
         let mut commands = Vec::new();
         for step in self.pipelines.pop_front()? {
-            let (asked, text) = record.begin(step, node, now_ns);
+            let (request, text) = record.begin(step, node, now_ns);
             if let Step::Transaction { .. } = step {
-                self.asked.extend([Pending::Queueing, Pending::Queueing, asked]);
+                self.pending_requests.extend([Pending::Queueing, Pending::Queueing, request]);
                 commands.extend(["MULTI", text.as_str(), "EXEC"].map(parse_command));
             } else {
-                self.asked.push_back(asked);
+                self.pending_requests.push_back(request);
                 commands.push(parse_command(&text));
             }
         }
@@ -320,7 +325,7 @@ impl Actor {
     }
 
     pub fn receive(&mut self, record: &mut Record, now_ns: u64, reply: &Reply) {
-        let Some(asked) = self.asked.pop_front() else {
+        let Some(request) = self.pending_requests.pop_front() else {
             record
                 .impossible_reply
                 .get_or_insert(format!("a client got {reply:?} without a request"));
@@ -328,21 +333,21 @@ impl Actor {
         };
         if rejection(reply).is_some() {
             self.has_failed = true;
-            record.fail(asked, now_ns, true);
-        } else if record.record_reply(asked, now_ns, reply).is_none() {
-            record.impossible_reply.get_or_insert(format!("{asked:?} got the reply {reply:?}"));
+            record.fail(request, now_ns, true);
+        } else if record.record_reply(request, now_ns, reply).is_none() {
+            record.impossible_reply.get_or_insert(format!("{request:?} got the reply {reply:?}"));
             self.has_failed = true;
-            record.fail(asked, now_ns, false);
-        } else if let Pending::Subscribe(_) = asked {
-            self.asked.push_front(asked);
+            record.fail(request, now_ns, false);
+        } else if let Pending::Subscribe(_) = request {
+            self.pending_requests.push_front(request);
         }
     }
 
     /// Call this when the connection closes.
     pub fn close(&mut self, record: &mut Record, now_ns: u64) {
-        self.has_failed |= self.waits();
-        for asked in self.asked.drain(..) {
-            record.fail(asked, now_ns, false);
+        self.has_failed |= self.is_waiting();
+        for request in self.pending_requests.drain(..) {
+            record.fail(request, now_ns, false);
         }
     }
 }
@@ -401,8 +406,8 @@ impl Record {
         }
     }
 
-    fn fail(&mut self, asked: Pending, now_ns: u64, is_rejected: bool) {
-        match asked {
+    fn fail(&mut self, request: Pending, now_ns: u64, is_rejected: bool) {
+        match request {
             Pending::Push { round, index } => {
                 self.rounds[round].pushes[index].request.fail(now_ns, is_rejected);
             }
@@ -419,19 +424,19 @@ impl Record {
     }
 
     /// Records a reply. Returns `None` if the reply is impossible for its command.
-    fn record_reply(&mut self, asked: Pending, now_ns: u64, reply: &Reply) -> Option<()> {
-        match (asked, reply) {
+    fn record_reply(&mut self, request: Pending, now_ns: u64, reply: &Reply) -> Option<()> {
+        match (request, reply) {
             (Pending::Push { round, index }, Reply::Integer(1..) | Reply::Bulk(_)) => {
                 self.rounds[round].pushes[index].request.end(now_ns, Outcome::Done(()));
             }
             (Pending::Push { .. }, Reply::Array(replies)) if replies.len() == 1 => {
-                self.record_reply(asked, now_ns, &replies[0])?;
+                self.record_reply(request, now_ns, &replies[0])?;
             }
             (Pending::Pop { round, index }, reply) => {
                 let pop = &mut self.rounds[round].pops[index];
                 let result = match reply {
                     Reply::Nil => None,
-                    _ => Some(taken(round, pop.queues, reply)?),
+                    _ => Some(parse_pop_reply(round, pop.queues, reply)?),
                 };
                 pop.request.end(now_ns, Outcome::Done(result));
             }
@@ -490,11 +495,11 @@ fn pop_text(round: usize, queues: &[Queue], timeout_ms: u64) -> String {
 }
 
 /// Extracts the queue and element from a pop's reply.
-fn taken(round: usize, queues: &[Queue], reply: &Reply) -> Option<(Queue, Element)> {
+fn parse_pop_reply(round: usize, queues: &[Queue], reply: &Reply) -> Option<(Queue, Element)> {
     let (key, value) = match queues[0] {
         Queue::Source => return Some((Queue::Source, element(round, reply)?)),
-        Queue::Stream => (at(reply, &[0, 0])?, at(reply, &[0, 1, 0, 1, 1])?),
-        _ => (at(reply, &[0])?, at(reply, &[1])?),
+        Queue::Stream => (nested_item(reply, &[0, 0])?, nested_item(reply, &[0, 1, 0, 1, 1])?),
+        _ => (nested_item(reply, &[0])?, nested_item(reply, &[1])?),
     };
     let queue = queues.iter().find(|queue| text(key) == Some(&queue.key(round)))?;
     Some((*queue, element(round, value)?))
@@ -505,7 +510,7 @@ fn element(round: usize, reply: &Reply) -> Option<Element> {
 }
 
 /// Returns the item at `indexes` in nested arrays.
-fn at<'a>(reply: &'a Reply, indexes: &[usize]) -> Option<&'a Reply> {
+fn nested_item<'a>(reply: &'a Reply, indexes: &[usize]) -> Option<&'a Reply> {
     indexes.iter().try_fold(reply, |array, index| items(array).get(*index))
 }
 

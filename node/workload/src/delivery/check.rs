@@ -30,8 +30,8 @@ impl Record {
     /// Checks the recorded history of pushes, pops and messages. Call [`Record::record_remaining`]
     /// first. Each finding starts with the violated guarantee, followed by a colon.
     pub fn check(&self) -> Result<(), Finding> {
-        if let Some(strange) = &self.impossible_reply {
-            return Err(Violation(format!("impossible reply: {strange}")));
+        if let Some(description) = &self.impossible_reply {
+            return Err(Violation(format!("impossible reply: {description}")));
         }
         for (number, round) in self.rounds.iter().enumerate() {
             round.check_timeouts(number)?;
@@ -92,7 +92,10 @@ impl Record {
         for (index, (span, one)) in spans.iter().enumerate() {
             let later = spans[index + 1..].iter();
             for (_, other) in later.take_while(|(later, _)| later.start() <= span.end()) {
-                let (ours, theirs) = (self.shared(*one, *other), self.shared(*other, *one));
+                let (ours, theirs) = (
+                    self.messages_on_common_channels(*one, *other),
+                    self.messages_on_common_channels(*other, *one),
+                );
                 if let Some((our, their)) = first_difference(&ours, &theirs) {
                     return Err(Violation(format!(
                         "subscribers have a gap or different orders: subscriber {one} got message \
@@ -106,7 +109,7 @@ impl Record {
 
     /// Returns the messages that subscriber `one` received on channels that `other` also subscribes
     /// to.
-    fn shared(&self, one: usize, other: usize) -> Vec<Message> {
+    fn messages_on_common_channels(&self, one: usize, other: usize) -> Vec<Message> {
         let channels = self.subscribers[other].subscription.channels;
         let messages = self.subscribers[one].messages.iter().copied();
         messages.filter(|message| channels.contains(&self.publishes[*message].channel)).collect()
@@ -216,9 +219,9 @@ impl Round {
         let mut moved = BTreeSet::new();
         for queue in Queue::ALL {
             let seen = self.seen_in(queue, number)?;
-            let mut gone = Vec::new();
+            let mut missing = Vec::new();
             let mut entered = if queue == Queue::First { moved.clone() } else { BTreeSet::new() };
-            gone.extend(entered.difference(&seen).copied());
+            missing.extend(entered.difference(&seen).copied());
             for (element, push) in self.pushes.iter().enumerate() {
                 if push.queue != queue || push.request.is_rejected() {
                     continue;
@@ -226,7 +229,7 @@ impl Round {
                 entered.insert(element);
                 let is_certain = push.request.is_done() || self.is_in(Queue::First, element);
                 if is_certain && !seen.contains(&element) {
-                    gone.push(element);
+                    missing.push(element);
                 }
             }
             let key = queue.key(number);
@@ -235,7 +238,7 @@ impl Round {
                     "an unexpected element appeared: {element} in {key}"
                 )));
             }
-            for element in &gone {
+            for element in &missing {
                 let Some(index) = unknown.iter().position(|pop| pop.queues.contains(&queue)) else {
                     let text = format!("an element was lost: {element} of {key}");
                     return Err(if self.has_waiter(queue) {
@@ -247,7 +250,7 @@ impl Round {
                 unknown.remove(index);
             }
             if queue == Queue::Source {
-                moved.extend(self.taken_from(queue).chain(gone));
+                moved.extend(self.taken_from(queue).chain(missing));
             }
         }
         Ok(())

@@ -41,7 +41,7 @@ impl Effect {
 impl Record {
     /// Returns a copy with only the pops and subscribers that used `route` (direct or gateway). The
     /// copy is incomplete, so use it only for statistics, not for checking.
-    pub fn of(&self, route: Route) -> Record {
+    pub fn filter_by_route(&self, route: Route) -> Record {
         let mut record = self.clone();
         for round in &mut record.rounds {
             round.pops.retain(|pop| route_to(pop.request.node) == route);
@@ -70,7 +70,7 @@ impl Record {
 
     /// Returns the number of elements that clients popped.
     pub fn taken_count(&self) -> usize {
-        self.pops().filter_map(Pop::taken).count()
+        self.pops().filter_map(Pop::popped_element).count()
     }
 
     pub fn message_count(&self) -> usize {
@@ -80,7 +80,8 @@ impl Record {
     /// Returns the number of clients that blocked before `time_ns` and received an element after
     /// it.
     pub fn waiters_across(&self, time_ns: &Range<u64>) -> usize {
-        let served = self.pops().filter(|pop| pop.taken().is_some()).map(|pop| pop.request);
+        let served =
+            self.pops().filter(|pop| pop.popped_element().is_some()).map(|pop| pop.request);
         served.filter(|it| it.invoked_ns < time_ns.start && it.ended_ns > time_ns.end).count()
     }
 
@@ -101,7 +102,7 @@ impl Round {
         if pop.request.outcome == Outcome::Done(None) {
             return vec![Effect::TimedOut];
         }
-        let Some((queue, element)) = pop.taken() else { return Vec::new() };
+        let Some((queue, element)) = pop.popped_element() else { return Vec::new() };
         let is_later = |pushed_ns| pop.request.invoked_ns < pushed_ns;
         let Some(push) = self.pushes.get(element).filter(|it| is_later(it.request.invoked_ns))
         else {

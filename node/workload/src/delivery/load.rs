@@ -57,10 +57,10 @@ impl Actors {
     pub async fn finish(self, timeout: Duration) -> (Verdict, Record) {
         let shared = &self.shared;
         shared.record().end();
-        let mut verdict = shared.settle(timeout).await;
+        let mut verdict = shared.check_until_settled(timeout).await;
         if verdict == Verdict::Holds {
             verdict = match shared.run_last_producer().await {
-                true => shared.settle(timeout).await,
+                true => shared.check_until_settled(timeout).await,
                 false => Verdict::Unknown("no node accepted the final pushes".to_owned()),
             };
         }
@@ -114,19 +114,19 @@ impl Shared {
     async fn run(&self, actor: &mut Actor, node: usize) -> bool {
         let (route, mut since_ns) = (route_to(node), self.routes.now_ns());
         let mut client = Client::new(self.routes.target(route).clone(), node);
-        let connection = match client.connected().await {
+        let connection = match client.take_connection().await {
             Ok(connection) => connection,
-            Err(word) => {
-                self.routes.record_incident(route, IncidentKind::Error, &word, since_ns);
+            Err(error_code) => {
+                self.routes.record_incident(route, IncidentKind::Error, &error_code, since_ns);
                 return false;
             }
         };
-        let exchanged = self.exchange(actor, node, connection, &mut since_ns).await;
-        if let Err(lost) = &exchanged {
-            self.routes.record_incident(route, actor.incident_if_closed(), lost.word(), since_ns);
+        let result = self.exchange(actor, node, connection, &mut since_ns).await;
+        if let Err(error) = &result {
+            self.routes.record_incident(route, actor.incident_if_closed(), error.code(), since_ns);
         }
         actor.close(&mut self.record(), self.routes.now_ns());
-        exchanged.is_ok() && !actor.has_failed()
+        result.is_ok() && !actor.has_failed()
     }
 
     /// Sends the actor's requests and passes it the replies. Sets `since_ns` to the time of the
@@ -148,22 +148,22 @@ impl Shared {
             let commands = actor.send(&mut self.record(), node, self.routes.now_ns());
             let Some(commands) = commands else { return Ok(()) };
             connection.send_all(&commands).await?;
-            while actor.waits() {
+            while actor.is_waiting() {
                 match timeout_at(leaves_at, connection.receive()).await {
                     Ok(Ok(reply)) => {
                         actor.receive(&mut self.record(), self.routes.now_ns(), &reply);
                         match rejection(&reply) {
-                            Some(word) => self.routes.record_incident(
+                            Some(error_code) => self.routes.record_incident(
                                 route,
                                 IncidentKind::Error,
-                                word,
+                                error_code,
                                 *since_ns,
                             ),
                             None => *since_ns = self.routes.now_ns(),
                         }
                     }
                     Ok(Err(ConnectionError::Silent(_))) => {}
-                    Ok(Err(lost)) => return Err(lost),
+                    Ok(Err(error)) => return Err(error),
                     Err(_) if self.may_leave(actor, route) => return Ok(()),
                     Err(_) => leaves_at += stay,
                 }
@@ -180,7 +180,7 @@ impl Shared {
 
     /// Repeatedly reads the queues and checks the record, until no reply or message is overdue or
     /// `timeout` elapses.
-    async fn settle(&self, timeout: Duration) -> Verdict {
+    async fn check_until_settled(&self, timeout: Duration) -> Verdict {
         let (deadline, mut client) =
             (Instant::now() + timeout, Client::new(self.direct().clone(), 0));
         let mut previous = None;
@@ -209,12 +209,14 @@ impl Shared {
 
 async fn read_queues(client: &mut Client, record: &Record) -> Option<Vec<Reply>> {
     let mut replies = Vec::new();
-    for commands in record.reads().chunks(READS_MAX) {
+    for commands in record.queue_read_commands().chunks(READS_MAX) {
         for result in client.run(commands).await {
             replies.push(match result {
                 CommandResult::Done(reply) => reply,
                 // No worker has created this stream's consumer group yet.
-                CommandResult::Rejected(word) if word == "NOGROUP" => Reply::Error(word),
+                CommandResult::Rejected(error_code) if error_code == "NOGROUP" => {
+                    Reply::Error(error_code)
+                }
                 CommandResult::Rejected(_) | CommandResult::Unknown(_) => return None,
             });
         }

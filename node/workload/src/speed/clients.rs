@@ -99,9 +99,9 @@ impl Server {
             let pipeline = FILL_BYTES.div_ceil(self.key(0).len() + workload.value_bytes);
             for first in numbers.clone().step_by(pipeline).take_while(|_| !ends_early.load(Relaxed))
             {
-                let (mut out, part) = (BytesMut::new(), (first..numbers.end).take(pipeline));
-                part.clone().for_each(|number| requests.append_set(&mut out, number));
-                exchange(&mut connection, &mut out, part.count(), self.wait).await?;
+                let (mut out, batch) = (BytesMut::new(), (first..numbers.end).take(pipeline));
+                batch.clone().for_each(|number| requests.append_set(&mut out, number));
+                exchange(&mut connection, &mut out, batch.count(), self.wait).await?;
             }
             Ok(())
         })
@@ -121,13 +121,15 @@ impl Server {
             false => self.target.connect(address, *timeout).await?,
         };
         if let Some((user, password)) = credentials {
-            succeeded(connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?)?;
+            ensure_success(
+                connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?,
+            )?;
         }
         Ok(connection)
     }
 }
 
-pub fn succeeded(reply: Reply) -> Result<()> {
+pub fn ensure_success(reply: Reply) -> Result<()> {
     check(&reply)
 }
 
@@ -181,7 +183,7 @@ async fn run_shared(
             in_flight.push_back(due);
         }
         let Some(due) = in_flight.pop_front() else { return Ok(()) };
-        succeeded(connection.receive().await?)?;
+        ensure_success(connection.receive().await?)?;
         stopwatch.record_replies(due, 1);
     }
 }
@@ -220,7 +222,9 @@ mod tests {
 
     #[test]
     fn error_inside_a_transaction_is_a_failure() {
-        assert!(succeeded(Reply::Array(vec![Reply::Integer(1)])).is_ok());
-        assert!(succeeded(Reply::Array(vec![Reply::Nil, Reply::Error("OOM".into())])).is_err());
+        assert!(ensure_success(Reply::Array(vec![Reply::Integer(1)])).is_ok());
+        assert!(
+            ensure_success(Reply::Array(vec![Reply::Nil, Reply::Error("OOM".into())])).is_err()
+        );
     }
 }

@@ -71,9 +71,9 @@ pub(super) struct Requests {
     write: Template,
     /// The workload's secondary write: `LTRIM` for lists, or the release script for locks. Other
     /// workloads have none.
-    second: Template,
+    secondary_write: Template,
     /// The number of the lock currently held by this client.
-    held: Option<u32>,
+    held_lock: Option<u32>,
 }
 
 impl Requests {
@@ -105,8 +105,8 @@ impl Requests {
             random: SmallRng::seed_from_u64(client),
             get: Template::new(&["GET", key]),
             write: Template::new(write),
-            second: Template::new(second),
-            held: None,
+            secondary_write: Template::new(second),
+            held_lock: None,
         }
     }
 
@@ -131,15 +131,15 @@ impl Requests {
         match self.workload.write {
             Write::Set => self.write.append(out, &[number]),
             Write::Hset => self.write.append(out, &[key, element]),
-            Write::Lpush if element == 0 => self.second.append(out, &[key]),
+            Write::Lpush if element == 0 => self.secondary_write.append(out, &[key]),
             Write::Lpush | Write::Xadd => self.write.append(out, &[key]),
             Write::Zadd => {
                 self.write.append(out, &[key, self.random.random_range(0..100_000), element])
             }
-            Write::Lock => match self.held.take() {
-                Some(held) => self.second.append(out, &[held]),
+            Write::Lock => match self.held_lock.take() {
+                Some(held) => self.secondary_write.append(out, &[held]),
                 None => {
-                    self.held = Some(number);
+                    self.held_lock = Some(number);
                     self.write.append(out, &[number]);
                 }
             },

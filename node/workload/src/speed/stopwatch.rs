@@ -142,8 +142,8 @@ impl Stopwatch {
 
     fn now_unless_ended(&self) -> Option<Instant> {
         let now = Instant::now();
-        let continues = now < self.stop_at.get() || self.needs_first_sample();
-        (continues && !self.ends_early.load(Relaxed)).then_some(now)
+        let is_running = now < self.stop_at.get() || self.needs_first_sample();
+        (is_running && !self.ends_early.load(Relaxed)).then_some(now)
     }
 
     async fn finish(&self, pipeline: usize) -> Measured {
@@ -160,10 +160,10 @@ impl Stopwatch {
                 }
             }
         }
-        let took = end.saturating_duration_since(self.count_from);
+        let elapsed = end.saturating_duration_since(self.count_from);
         let count: u64 = measured.each_second.iter().sum();
-        measured.per_second = if count == 0 { 0.0 } else { count as f64 / took.as_secs_f64() };
-        measured.each_second.resize(took.as_secs() as usize, 0);
+        measured.per_second = if count == 0 { 0.0 } else { count as f64 / elapsed.as_secs_f64() };
+        measured.each_second.resize(elapsed.as_secs() as usize, 0);
         measured
     }
 }

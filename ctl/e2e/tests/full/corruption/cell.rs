@@ -261,7 +261,7 @@ impl Experiment {
     /// Replaces n1 with an empty node with a new id, as `paxosctl member rebuild` does.
     async fn rebuild(&mut self) {
         self.cluster.node(1).kill();
-        let new = self.cluster.prepare_another().unwrap();
+        let new = self.cluster.prepare_additional_node().unwrap();
         self.cluster.node(new.id).start().unwrap();
         self.change_members(&member_args("add", &new), |it| it.member(new.id).is_some()).await;
         self.change_members(&["replace", "n1", &new.name], |it| it.is_voter(new.id)).await;

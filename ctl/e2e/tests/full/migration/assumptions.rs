@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use ctl::migration::{self, Error, Existing, Level, Summary};
+use ctl::migration::{self, Error, ExistingKeys, Level, Summary};
 use test_support::wait::blocking::eventually;
 
 use super::races::{Pair, Script};
@@ -30,14 +30,14 @@ async fn replica_is_a_valid_source_only_while_connected_and_without_a_cutover() 
     let cut = "REPLICAOF 127.0.0.1 1";
     let down = "link to its master is down";
     for (existing, step, lines, why) in [
-        (Existing::Replace, "check", "REPLICAOF NO ONE", "changed its role"),
-        (Existing::Replace, "check", cut, down),
-        (Existing::Keep, "copying", cut, down),
+        (ExistingKeys::Replace, "check", "REPLICAOF NO ONE", "changed its role"),
+        (ExistingKeys::Replace, "check", cut, down),
+        (ExistingKeys::Keep, "copying", cut, down),
     ] {
         pair.source.call(&format!("REPLICAOF {} {}", master.address.ip(), master.address.port()));
         let is_up = || pair.source.call("INFO replication").contains("link_status:up");
         eventually("the link is up", || is_up().then_some(()));
-        (pair.plan.existing, pair.plan.follows) = (Existing::Replace, true);
+        (pair.plan.existing, pair.plan.follows) = (ExistingKeys::Replace, true);
         assert!(problems(&pair).await.contains("it is a replica"));
         (pair.plan.existing, pair.plan.follows) = (existing, false);
         let summary = pair.run("", &pair.source, "").await.unwrap();

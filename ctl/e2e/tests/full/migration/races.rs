@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use ctl::migration::{self, Endpoint, Error, Event, Existing, Operator, Plan, Summary};
+use ctl::migration::{self, Endpoint, Error, Event, ExistingKeys, Operator, Plan, Summary};
 
 use super::servers::{INSTALLED, Redis};
 
@@ -14,7 +14,7 @@ pub(super) struct Script<'a>(pub(super) &'a dyn Fn(&str));
 impl Operator for Script<'_> {
     fn notify(&self, event: Event<'_>) {
         match event {
-            Event::Progress { doing, done: 0, .. } => self.0(doing),
+            Event::Progress { phase, done: 0, .. } => self.0(phase),
             Event::FinalCheck => self.0("check"),
             Event::Warning(text) => self.0(text),
             _ => {}
@@ -64,7 +64,7 @@ impl Pair {
             source: endpoint(&source),
             target: endpoint(&target),
             pattern: None,
-            existing: Existing::Refuse,
+            existing: ExistingKeys::Refuse,
             skips_unsupported: false,
             follows: true,
         };
@@ -223,7 +223,7 @@ async fn closed_idle_connections_are_tolerated_but_eviction_aborts_the_migration
 #[tokio::test]
 async fn keys_outside_the_migration_are_untouched() {
     let Some(mut pair) = Pair::start() else { return };
-    pair.plan.existing = Existing::Replace;
+    pair.plan.existing = ExistingKeys::Replace;
     pair.plan.pattern = Some("app:*".to_owned());
     pair.source.call("MSET app:1 new app:2 new other new");
     pair.target.call("MSET app:1 own app:3 own other own\nSELECT 1\nSET app:1 own");
@@ -236,7 +236,7 @@ async fn keys_outside_the_migration_are_untouched() {
 #[tokio::test]
 async fn missing_key_created_concurrently_by_an_application_is_not_replaced() {
     let Some(mut pair) = Pair::start() else { return };
-    pair.plan.existing = Existing::Keep;
+    pair.plan.existing = ExistingKeys::Keep;
     pair.source.call("MSET a old b old");
     assert_eq!(pair.run("copying", &pair.target, "SET a new").await.unwrap().keys, 1);
     assert_eq!(pair.target.call("DBSIZE\nMGET a b"), "2 new old");

@@ -41,7 +41,7 @@ use crate::lab_harness::Site;
 use crate::{show, skipped};
 use checks::FALSIFICATIONS;
 use ctl::local::LocalGateway;
-use ctl::verification::agreement::{ballots_led, compare_states};
+use ctl::verification::agreement::{check_ballot_leaders, compare_states};
 use ctl::verification::faults::{Deck, Fault};
 use e2e::local_cluster::number_from_env;
 use fleet::Fleet;
@@ -106,7 +106,7 @@ fn history_is_linearizable_under_all_faults() {
 
     let (acted, leader_changes_ns) =
         inject_faults(&mut fleet, &clients, &gateway, &routes, Duration::from_secs(seconds));
-    let missing = clients.shared.missing();
+    let missing = clients.shared.untested_commands();
 
     let (shared, mut history) = runtime.block_on(clients.stop());
     let (delivery, record) = runtime.block_on(actors.finish(DELIVERY_TIMEOUT));
@@ -117,7 +117,7 @@ fn history_is_linearizable_under_all_faults() {
     let compared = equal_states(&fleet);
     let outputs: BTreeMap<u32, String> =
         fleet.all.keys().map(|id| (*id, fleet.output(*id))).collect();
-    let led = ballots_led(&outputs).unwrap_or_else(|found| panic!("{found}"));
+    let led = check_ballot_leaders(&outputs).unwrap_or_else(|found| panic!("{found}"));
 
     let succeeded = checks::succeeded(&history);
     let is_unknown = |one: &&Operation| one.outcome == Outcome::Unknown;
@@ -253,7 +253,7 @@ fn actors_had_an_effect(record: &Record, leader_changes_ns: &[Range<u64>]) {
         assert!(count >= EFFECTS_MIN, "unknown: {effect:?} happened only {count} times");
     }
     for route in Route::ALL {
-        let record = record.of(route);
+        let record = record.filter_by_route(route);
         let waiters: usize = leader_changes_ns.iter().map(|it| record.waiters_across(it)).sum();
         let subscribers: usize =
             leader_changes_ns.iter().map(|it| record.subscribers_across(it)).sum();

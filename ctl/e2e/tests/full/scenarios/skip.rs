@@ -19,7 +19,7 @@ fn limit_memory(site: &Site, host: &str, group: &Group) {
         for pid in site.lab.processes(host, binary).unwrap() {
             // Ignore errors, because a `paxos-host` process from the previous command may be
             // exiting right now.
-            let _ = fs::write(group.processes(), pid.to_string());
+            let _ = fs::write(group.procs_path(), pid.to_string());
         }
     }
 }

@@ -103,7 +103,7 @@ impl Cluster {
     async fn execute(&self, plan: &Plan, healthy_within: Duration) -> deploy::Result<()> {
         let progress = Progress::new(|_| ());
         let mut run = Run::new(&self.inventory, plan, &self.fleet, &progress);
-        run.healthy_within = healthy_within;
+        run.health_timeout = healthy_within;
         run.execute().await
     }
 }

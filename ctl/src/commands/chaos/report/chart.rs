@@ -20,15 +20,15 @@ impl Report {
         let samples = downsample(&self.samples);
         let request_rate = |sample: &Sample| sample.writes_per_second + sample.reads_per_second;
         let highest_rate = samples.iter().map(request_rate).fold(1.0, f64::max);
-        let area = |value: &dyn Fn(&Sample) -> f64| self.area(&samples, highest_rate, value);
+        let area = |value: &dyn Fn(&Sample) -> f64| self.area_path(&samples, highest_rate, value);
         html! {
             figure {
                 div.panel {
                     h3 { "Completed requests per second" }
-                    span.scale style="top:0" { (rounded(highest_rate)) }
+                    span.scale style="top:0" { (format_axis_label(highest_rate)) }
                     div.numbers {
                         @for (index, fault) in self.faults.iter().enumerate() {
-                            span class=(fault.kind.class()) style=(self.left(fault.from_s)) {
+                            span class=(fault.kind.class()) style=(self.left_style(fault.from_s)) {
                                 (index + 1)
                             }
                         }
@@ -37,7 +37,7 @@ impl Report {
                         title { "Requests per second over time. Faults are shaded." }
                         path.reads d=(area(&request_rate)) {}
                         path.writes d=(area(&|sample| sample.writes_per_second)) {}
-                        (self.shades())
+                        (self.fault_bands())
                     }
                     p.key { span.writes { "writes" } span.reads { "reads" } }
                 }
@@ -48,8 +48,8 @@ impl Report {
                     }
                     svg viewBox="0 0 1000 100" preserveAspectRatio="none" role="img" {
                         title { "Latency over time, on a logarithmic scale. Faults are shaded." }
-                        (self.shades())
-                        path.latency d=(self.latency(&samples)) {}
+                        (self.fault_bands())
+                        path.latency d=(self.latency_path(&samples)) {}
                     }
                 }
                 div.lanes {
@@ -57,12 +57,12 @@ impl Report {
                     @for node in 0..self.nodes.len() { (self.lane(node)) }
                     div.axis {
                         @for second in self.ticks() {
-                            span style=(self.left(second)) { (second) " s" }
+                            span style=(self.left_style(second)) { (second) " s" }
                         }
                     }
                     p.key {
                         span.leads { "leader" }
-                        @for harm in FaultKind::ALL { span class=(harm.class()) { (harm.label()) } }
+                        @for kind in FaultKind::ALL { span class=(kind.class()) { (kind.label()) } }
                     }
                 }
             }
@@ -88,14 +88,14 @@ impl Report {
 
     /// Draws one node's timeline, which shows when it was the leader and which faults affected it.
     fn lane(&self, node: usize) -> Markup {
-        let led = self.periods_as_leader(node);
+        let leader_periods = self.periods_as_leader(node);
         let name = &self.nodes[node];
         html! {
             div.lane {
                 span { (name) }
                 svg viewBox="0 0 1000 100" preserveAspectRatio="none" role="img" {
                     title { (name) }
-                    @for (from_s, to_s) in led {
+                    @for (from_s, to_s) in leader_periods {
                         rect.leads x=(self.x(from_s)) width=(self.x(to_s - from_s)) height="100" {
                             title { (name) " was the leader" }
                         }
@@ -112,7 +112,7 @@ impl Report {
     }
 
     /// Draws a full-height shaded band for each fault.
-    fn shades(&self) -> Markup {
+    fn fault_bands(&self) -> Markup {
         html! {
             @for fault in &self.faults {
                 rect.shade.(fault.kind.class()) x=(self.x(fault.from_s))
@@ -124,7 +124,12 @@ impl Report {
     }
 
     /// Returns the SVG path of the area below the curve of `value`. `highest` is at the top edge.
-    fn area(&self, samples: &[Sample], highest: f64, value: &dyn Fn(&Sample) -> f64) -> String {
+    fn area_path(
+        &self,
+        samples: &[Sample],
+        highest: f64,
+        value: &dyn Fn(&Sample) -> f64,
+    ) -> String {
         let point = |sample: &Sample| {
             let y = HEIGHT * (1.0 - value(sample) / highest);
             format!("L{} {y:.1}", self.x(sample.at_s))
@@ -136,7 +141,7 @@ impl Report {
 
     /// Returns the SVG path of the latency curve, with gaps where no request completed. In a path,
     /// `M` moves without drawing, and `L` draws a line.
-    fn latency(&self, samples: &[Sample]) -> String {
+    fn latency_path(&self, samples: &[Sample]) -> String {
         let mut path = String::new();
         let mut svg_command = 'M';
         for sample in samples {
@@ -166,7 +171,7 @@ impl Report {
     }
 
     /// Returns the CSS that positions a label at `seconds` on the time axis.
-    fn left(&self, seconds: f64) -> String {
+    fn left_style(&self, seconds: f64) -> String {
         format!("left:{:.2}%", 100.0 * seconds / self.seconds)
     }
 }
@@ -190,6 +195,6 @@ fn downsample(samples: &[Sample]) -> Vec<Sample> {
 }
 
 /// Shortens a number for the axis, such as `12 k`.
-fn rounded(number: f64) -> String {
+fn format_axis_label(number: f64) -> String {
     if number >= 10_000.0 { format!("{:.0} k", number / 1e3) } else { format!("{number:.0}") }
 }

@@ -159,7 +159,7 @@ impl Case<'_> {
 
     /// Returns the commands that prepare the store, including the list that the unrelated client
     /// reads in database 1.
-    pub fn preparation(&self) -> Vec<Command> {
+    pub fn setup_commands(&self) -> Vec<Command> {
         let library = format!(
             "#!lua name=greedy\nredis.register_function('greedy', function(KEYS, ARGV) {} end)",
             self.script()

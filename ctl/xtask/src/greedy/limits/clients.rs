@@ -11,7 +11,7 @@ use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult, Connection, Target, command};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
-use workload::speed::{Result, succeeded};
+use workload::speed::{Result, ensure_success};
 
 use super::cases::{Case, Route};
 
@@ -44,8 +44,8 @@ pub struct Measured {
 }
 
 pub async fn measure(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
-    for reply in connect(servers.leader).await?.call_all(&case.preparation()).await? {
-        succeeded(reply)?;
+    for reply in connect(servers.leader).await?.call_all(&case.setup_commands()).await? {
+        ensure_success(reply)?;
     }
     let address = if case.route == Route::Direct { servers.leader } else { servers.gateway };
     let has_ended = AtomicBool::new(false);
@@ -119,7 +119,7 @@ async fn call_with_retries(
 async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> {
     let mut greedy = connect(address).await?;
     for reply in greedy.call_all(&case.request(&[])).await? {
-        succeeded(reply)?;
+        ensure_success(reply)?;
     }
     let began = Instant::now();
     let replies = greedy.call_all(&case.request(&[b"long"])).await?;
@@ -144,11 +144,11 @@ async fn exceed_on_shared_upstream(case: &Case<'_>, servers: &Servers) -> Result
 async fn exceed_between_neighbors(case: &Case<'_>, servers: &Servers) -> Result<Option<Measured>> {
     let address = servers.gateway;
     let mut clients = [connect(address).await?, connect(address).await?, connect(address).await?];
-    succeeded(clients[0].call(&[b"DEL", b"before", b"behind"]).await?)?;
+    ensure_success(clients[0].call(&[b"DEL", b"before", b"behind"]).await?)?;
     for _ in 0..SHORT_CALLS {
         send_together(&mut clients, case.request(&[]), servers.gateway_pid).await?;
         for client in &mut clients {
-            succeeded(client.receive().await?)?;
+            ensure_success(client.receive().await?)?;
         }
     }
     let shared_before = shared_count(servers).await?;

@@ -21,8 +21,9 @@ impl Client {
             // The chunk was sent on an earlier connection, so ask for its outcome (settle it) on
             // this one.
             if !matches!(upstream.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
-                let request =
-                    chunk.begin_settle(shared.nodes.has(upstream.node, Capabilities::RELEASE_0_3));
+                let request = chunk.begin_settle(
+                    shared.nodes.has_capabilities(upstream.node, Capabilities::RELEASE_0_3),
+                );
                 upstream.send_request(&request, Some(Awaited::Settle), &mut shared.sockets);
             }
             return;
@@ -76,7 +77,7 @@ impl Client {
                 && has_access
                 && !self.is_declined
                 && self.state.reroutes_transparently()
-                && shared.nodes.has(upstream.node, Capabilities::BLOCKS)
+                && shared.nodes.has_capabilities(upstream.node, Capabilities::BLOCKS)
             {
                 let unsent = self.requests.iter().take(self.further_count_max);
                 let count = new_chunk::further_count(unsent, shared.nodes.further_bytes_max());

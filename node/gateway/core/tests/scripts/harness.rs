@@ -104,7 +104,7 @@ impl Harness {
 
     pub(crate) fn retransmit_heartbeat(&mut self, address: &str) {
         let (socket, _) = self.heartbeats.iter().find(|(_, its)| *its == address).unwrap();
-        self.gateway.retransmitted(*socket);
+        self.gateway.on_retransmission(*socket);
     }
 
     fn take_outputs(&mut self) {
@@ -132,7 +132,7 @@ impl Harness {
     /// Sends inline commands, separated by `; `.
     pub(crate) fn send(&mut self, client: Socket, commands: &str) {
         let lines = commands.replace("; ", "\r\n") + "\r\n";
-        self.gateway.received(self.now_us, client, lines.as_bytes());
+        self.gateway.on_received(self.now_us, client, lines.as_bytes());
     }
 
     pub(crate) fn reply(&mut self, socket: Socket, frames: &[Frame<'_>]) {
@@ -144,7 +144,7 @@ impl Harness {
     }
 
     pub(crate) fn receive(&mut self, socket: Socket, bytes: &[u8]) {
-        self.gateway.received(self.now_us, socket, bytes);
+        self.gateway.on_received(self.now_us, socket, bytes);
     }
 
     /// Returns the newest open upstream connection and its address.
@@ -175,12 +175,12 @@ impl Harness {
     }
 
     pub(crate) fn end(&mut self, socket: Socket) {
-        self.gateway.ended(self.now_us, socket);
+        self.gateway.on_eof(self.now_us, socket);
     }
 
     fn take(&mut self, socket: Socket) -> Vec<u8> {
         let bytes = self.gateway.unsent(socket).to_vec();
-        self.gateway.sent(socket, bytes.len());
+        self.gateway.on_sent(socket, bytes.len());
         bytes
     }
 

@@ -4,7 +4,7 @@
 use super::position::{Position, Shape};
 use super::text::{parse_position, parse_unit};
 use crate::commands::prelude::*;
-use crate::commands::scores::{double, score_of};
+use crate::commands::scores::{parse_double, score_of};
 
 /// How a command specifies the search area.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -134,7 +134,7 @@ impl<'a> Query<'a> {
     }
 
     fn read_circle(&mut self, args: &mut Args<'_>) -> Outcome {
-        let radius = double(args.word()?, "ERR need numeric radius")?;
+        let radius = parse_double(args.word()?, "ERR need numeric radius")?;
         if radius < 0.0 {
             return Err(error("ERR radius cannot be negative"));
         }
@@ -144,8 +144,8 @@ impl<'a> Query<'a> {
     }
 
     fn read_box(&mut self, args: &mut Args<'_>) -> Outcome {
-        let width = double(args.word()?, "ERR need numeric width")?;
-        let height = double(args.word()?, "ERR need numeric height")?;
+        let width = parse_double(args.word()?, "ERR need numeric width")?;
+        let height = parse_double(args.word()?, "ERR need numeric height")?;
         if width < 0.0 || height < 0.0 {
             return Err(error("ERR height or width cannot be negative"));
         }

@@ -10,14 +10,14 @@ use crate::commands::scores::{member, new_set};
 /// Budget steps charged for computing one member's distance and sorting it.
 const STEPS_PER_MEMBER: usize = 16;
 
-struct Found<'a> {
+struct FoundMember<'a> {
     name: &'a [u8],
     score: f64,
     /// The distance from the center, in the unit that the query specified.
     distance: f64,
 }
 
-impl Counted for Found<'_> {
+impl Counted for FoundMember<'_> {
     const BYTES: usize = 32;
 }
 
@@ -26,7 +26,7 @@ fn members_inside<'a>(
     query: &Query<'_>,
     set: Collection<'a>,
     view: View<'_>,
-) -> Outcome<Vec<Found<'a>>> {
+) -> Outcome<Vec<FoundMember<'a>>> {
     let mut found = Vec::new();
     let (Some(center), Some(shape)) = (query.center, query.shape) else { return Ok(found) };
     let rank = |limit: f64| set.partition_point(|element| member(element).1 < limit);
@@ -37,7 +37,7 @@ fn members_inside<'a>(
             let position = Position::from_score(score);
             if shape.contains(center, position) {
                 let distance = center.meters_to(position) / query.unit_meters;
-                view.budget().push(&mut found, Found { name, score, distance })?;
+                view.budget().push(&mut found, FoundMember { name, score, distance })?;
             }
             if query.takes_any && query.count == Some(found.len()) {
                 return Ok(found);
@@ -47,7 +47,11 @@ fn members_inside<'a>(
     Ok(found)
 }
 
-fn search<'a>(query: &Query<'_>, set: Collection<'a>, view: View<'_>) -> Outcome<Vec<Found<'a>>> {
+fn search<'a>(
+    query: &Query<'_>,
+    set: Collection<'a>,
+    view: View<'_>,
+) -> Outcome<Vec<FoundMember<'a>>> {
     let mut found = members_inside(query, set, view)?;
     let wants_nearest = query.count.is_some() && !query.takes_any;
     match query.sorting.or(wants_nearest.then_some(Sorting::NearestFirst)) {
@@ -59,9 +63,9 @@ fn search<'a>(query: &Query<'_>, set: Collection<'a>, view: View<'_>) -> Outcome
     Ok(found)
 }
 
-fn write_found(reply: &mut ReplyWriter, query: &Query<'_>, found: Vec<Found<'_>>) {
+fn write_found(reply: &mut ReplyWriter, query: &Query<'_>, found: Vec<FoundMember<'_>>) {
     reply.array(found.len());
-    for Found { name, score, distance } in found {
+    for FoundMember { name, score, distance } in found {
         if query.detail_count() > 0 {
             reply.array(1 + query.detail_count());
         }
@@ -103,7 +107,8 @@ fn list_or_store(
         write_found(reply, &query, found);
         return Ok(());
     };
-    let new_score = |it: &Found<'_>| if query.stores_distance { it.distance } else { it.score };
+    let new_score =
+        |it: &FoundMember<'_>| if query.stores_distance { it.distance } else { it.score };
     let set = new_set(&db, found.iter().map(|it| (it.name, new_score(it))), reply)?;
     let event = if syntax == Syntax::Search { "geosearchstore" } else { "georadiusstore" };
     db.replace(destination, event, set)

@@ -2,10 +2,11 @@
 
 use super::position::Position;
 use crate::commands::prelude::*;
-use crate::commands::scores::{NOT_A_FLOAT, double};
+use crate::commands::scores::{NOT_A_FLOAT, parse_double};
 
 pub(super) fn parse_position([longitude, latitude]: [&[u8]; 2]) -> Outcome<Position> {
-    let (longitude, latitude) = (double(longitude, NOT_A_FLOAT)?, double(latitude, NOT_A_FLOAT)?);
+    let (longitude, latitude) =
+        (parse_double(longitude, NOT_A_FLOAT)?, parse_double(latitude, NOT_A_FLOAT)?);
     let position = Position { longitude, latitude };
     if !position.is_valid() {
         let text = format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}");

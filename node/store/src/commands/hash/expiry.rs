@@ -2,7 +2,7 @@
 //! those fields. As in Redis, all except `HSETEX` check the key's type before validating their
 //! arguments.
 
-use crate::commands::expiry::{Condition, TimeFormat, invalid_time};
+use crate::commands::expiry::{Condition, TimeFormat, invalid_time_error};
 use crate::commands::prelude::*;
 use crate::keyspace::{Editor, Field};
 
@@ -59,7 +59,7 @@ pub(super) const DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 const COUNT_ERROR: &str = "ERR Number of fields must be a positive integer";
 
 /// Parses `key` and checks its type.
-fn hash_key<'a>(args: &mut Args<'a>, db: &mut Db<'_>) -> Outcome<&'a [u8]> {
+fn parse_hash_key<'a>(args: &mut Args<'a>, db: &mut Db<'_>) -> Outcome<&'a [u8]> {
     let key = args.word()?;
     if let Some(record) = db.find(key) {
         record.collection(Kind::Hash)?;
@@ -68,7 +68,7 @@ fn hash_key<'a>(args: &mut Args<'a>, db: &mut Db<'_>) -> Outcome<&'a [u8]> {
 }
 
 /// Parses `FIELDS count field [field …]` and charges the step budget for looking up each field.
-fn field_names<'a>(
+fn parse_field_names<'a>(
     mut args: Args<'a>,
     view: View<'_>,
     count_error: &'static str,
@@ -86,18 +86,22 @@ fn field_names<'a>(
 
 /// Parses an expiration time. Without a `view`, the current time is unknown, so the result is only
 /// useful for validation.
-fn deadline(args: &mut Args<'_>, form: TimeFormat, view: Option<View<'_>>) -> Outcome<ExpiresAt> {
+fn parse_deadline(
+    args: &mut Args<'_>,
+    form: TimeFormat,
+    view: Option<View<'_>>,
+) -> Outcome<ExpiresAt> {
     let (now_ms, behind_ms) = view.map_or((0, 0), |view| (view.now_ms(), view.behind_ms()));
     let time = args.integer()?;
     if time < 0 {
         return Err(error("ERR invalid expire time, must be >= 0"));
     }
     let expires = form.deadline(time, now_ms).filter(|it| it.unix_ms(behind_ms) <= DEADLINE_MS_MAX);
-    expires.ok_or_else(|| invalid_time(args.command_name()))
+    expires.ok_or_else(|| invalid_time_error(args.command_name()))
 }
 
 /// Parses `[EX | PX | EXAT | PXAT]`.
-fn time_format(args: &mut Args<'_>) -> Option<TimeFormat> {
+fn parse_time_format(args: &mut Args<'_>) -> Option<TimeFormat> {
     let forms = [
         ("ex", TimeFormat::SECONDS),
         ("px", TimeFormat::MS),
@@ -172,16 +176,19 @@ fn hexpire(
     form: TimeFormat,
 ) -> Outcome {
     let mut db = db.open()?;
-    let key = hash_key(&mut args, &mut db)?;
-    let expires = deadline(&mut args, form, Some(db.view()))?;
+    let key = parse_hash_key(&mut args, &mut db)?;
+    let expires = parse_deadline(&mut args, form, Some(db.view()))?;
     let condition = Condition::ALL.into_iter().find(|condition| args.flag(condition.name()));
-    let names = field_names(args, db.view(), "ERR Parameter `numFields` should be greater than 0")?;
+    let names =
+        parse_field_names(args, db.view(), "ERR Parameter `numFields` should be greater than 0")?;
     let (action, behind_ms) = (Action::for_deadline(&db, expires), db.view().behind_ms());
     reply.array(names.len());
     change_fields(&mut db, key, names, action, |field| {
         let field_reply = match field {
             None => NO_FIELD,
-            Some(old) if condition.is_some_and(|it| !it.holds(old.expires, expires, behind_ms)) => {
+            Some(old)
+                if condition.is_some_and(|it| !it.is_met(old.expires, expires, behind_ms)) =>
+            {
                 UNCHANGED
             }
             Some(_) if action == Action::Remove => REMOVED,
@@ -195,8 +202,8 @@ fn hexpire(
 /// `HPERSIST key FIELDS count field [field …]`
 fn hpersist(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let mut db = db.open()?;
-    let key = hash_key(&mut args, &mut db)?;
-    let names = field_names(args, db.view(), COUNT_ERROR)?;
+    let key = parse_hash_key(&mut args, &mut db)?;
+    let names = parse_field_names(args, db.view(), COUNT_ERROR)?;
     reply.array(names.len());
     change_fields(&mut db, key, names, Action::Persist, |field| {
         reply.integer(match field {
@@ -217,7 +224,7 @@ fn httl(
 ) -> Outcome {
     let view = view.open()?;
     let hash = view.collection(args.word()?, Kind::Hash)?;
-    let names = field_names(args, view, COUNT_ERROR)?;
+    let names = parse_field_names(args, view, COUNT_ERROR)?;
     reply.array(names.len());
     for name in names {
         reply.integer(match view.field(hash, name)? {
@@ -234,16 +241,16 @@ fn httl(
 /// `HGETDEL key FIELDS count field [field …]`
 fn hgetdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let mut db = db.open()?;
-    let key = hash_key(&mut args, &mut db)?;
+    let key = parse_hash_key(&mut args, &mut db)?;
     get_and_change(&mut db, key, args, Action::Remove, reply)
 }
 
 /// `HGETEX key [EX seconds | PX ms | EXAT seconds | PXAT ms | PERSIST] FIELDS count field [field …]`
 fn hgetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let mut db = db.open()?;
-    let key = hash_key(&mut args, &mut db)?;
-    let action = match time_format(&mut args) {
-        Some(form) => Action::for_deadline(&db, deadline(&mut args, form, Some(db.view()))?),
+    let key = parse_hash_key(&mut args, &mut db)?;
+    let action = match parse_time_format(&mut args) {
+        Some(form) => Action::for_deadline(&db, parse_deadline(&mut args, form, Some(db.view()))?),
         None if args.flag("persist") => Action::Persist,
         None => Action::Keep,
     };
@@ -259,7 +266,7 @@ fn get_and_change(
     action: Action,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let names = field_names(args, db.view(), COUNT_ERROR)?;
+    let names = parse_field_names(args, db.view(), COUNT_ERROR)?;
     reply.array(names.len());
     change_fields(db, key, names, action, |field| {
         reply.bulk_or_null(field.map(|field| field.value));
@@ -282,13 +289,13 @@ impl SetOptions {
         let only_one = |names| error(format!("ERR Only one of {names} arguments can be specified"));
         let mut options = SetOptions::default();
         while !args.flag("fields") {
-            let form = time_format(args);
+            let form = parse_time_format(args);
             if form.is_some() || args.flag("keepttl") {
                 if options.keeps_deadlines || !options.expires.is_never() {
                     return Err(only_one("EX, PX, EXAT, PXAT or KEEPTTL"));
                 }
                 match form {
-                    Some(form) => options.expires = deadline(args, form, view)?,
+                    Some(form) => options.expires = parse_deadline(args, form, view)?,
                     None => options.keeps_deadlines = true,
                 }
                 continue;

@@ -24,7 +24,7 @@ const RANK_TAG: u8 = 0x80;
 
 /// A string with a valid header. A sparse body may still be corrupt.
 #[derive(Clone, Copy)]
-pub(super) struct Stored<'a> {
+pub(super) struct StoredHyperLogLog<'a> {
     encoding: u8,
     count: i64,
     body: &'a [u8],
@@ -40,8 +40,8 @@ pub(super) enum RegisterUpdate {
     NeedsPass,
 }
 
-impl<'a> Stored<'a> {
-    pub(super) fn parse(value: &'a [u8]) -> Outcome<Stored<'a>> {
+impl<'a> StoredHyperLogLog<'a> {
+    pub(super) fn parse(value: &'a [u8]) -> Outcome<StoredHyperLogLog<'a>> {
         let invalid = || error("WRONGTYPE Key is not a valid HyperLogLog string value.");
         let (header, body) = value.split_first_chunk::<HEADER_BYTES>().ok_or_else(invalid)?;
         let [_, _, _, _, encoding, _, _, _, count @ ..] = *header;
@@ -49,7 +49,7 @@ impl<'a> Stored<'a> {
         if !header.starts_with(MAGIC) || !is_known {
             return Err(invalid());
         }
-        Ok(Stored { encoding, count: i64::from_le_bytes(count), body })
+        Ok(StoredHyperLogLog { encoding, count: i64::from_le_bytes(count), body })
     }
 
     pub(super) fn is_dense(self) -> bool {
@@ -62,16 +62,16 @@ impl<'a> Stored<'a> {
     }
 
     /// Determines how to raise one register without a pass over all of them.
-    pub(super) fn raise(self, seen: Observation) -> Outcome<RegisterUpdate> {
+    pub(super) fn raise(self, observation: Observation) -> Outcome<RegisterUpdate> {
         if !self.is_dense() {
-            return raise_sparse(self.body, seen);
+            return raise_sparse(self.body, observation);
         }
-        let (group, position) = (seen.index / 4, seen.index % 4);
+        let (group, position) = (observation.index / 4, observation.index % 4);
         let mut ranks = unpack(self.body.as_chunks().0[group]);
-        if ranks[position] >= seen.rank {
+        if ranks[position] >= observation.rank {
             return Ok(RegisterUpdate::Unchanged);
         }
-        ranks[position] = seen.rank;
+        ranks[position] = observation.rank;
         Ok(match self.cached_count() {
             Some(_) => RegisterUpdate::NeedsPass,
             None => RegisterUpdate::WriteAt(HEADER_BYTES + 3 * group, pack(ranks)),
@@ -106,7 +106,7 @@ fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
 fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
     let mut start = 0;
     while start < REGISTER_COUNT {
-        let (rank, length) = take_run(&mut body).ok_or_else(corrupt)?;
+        let (rank, length) = take_run(&mut body).ok_or_else(corruption_error)?;
         if rank > 0 {
             for index in start..REGISTER_COUNT.min(start + length) {
                 registers.raise(index, rank);
@@ -114,17 +114,17 @@ fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
         }
         start += length;
     }
-    if start == REGISTER_COUNT && body.is_empty() { Ok(()) } else { Err(corrupt()) }
+    if start == REGISTER_COUNT && body.is_empty() { Ok(()) } else { Err(corruption_error()) }
 }
 
 /// Re-encodes only the run that contains the register and the adjacent runs.
-fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<RegisterUpdate> {
+fn raise_sparse(body: &[u8], observation: Observation) -> Outcome<RegisterUpdate> {
     let (mut rest, mut start) = (body, 0);
     let (mut previous, mut kept_bytes) = ((0, 0), 0);
     let (rank, length) = loop {
         let offset = body.len() - rest.len();
-        let (rank, length) = take_run(&mut rest).ok_or_else(corrupt)?;
-        if seen.index < start + length {
+        let (rank, length) = take_run(&mut rest).ok_or_else(corruption_error)?;
+        if observation.index < start + length {
             break (rank, length);
         }
         start += length;
@@ -133,17 +133,17 @@ fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<RegisterUpdate> {
     };
     let (mut unchecked, mut end) = (rest, start + length);
     while end < REGISTER_COUNT {
-        end += take_run(&mut unchecked).ok_or_else(corrupt)?.1;
+        end += take_run(&mut unchecked).ok_or_else(corruption_error)?.1;
     }
     if end > REGISTER_COUNT || !unchecked.is_empty() {
-        return Err(corrupt());
+        return Err(corruption_error());
     }
-    if rank >= seen.rank {
+    if rank >= observation.rank {
         return Ok(RegisterUpdate::Unchanged);
     }
-    let (before, next) = (seen.index - start, take_run(&mut rest).unwrap_or_default());
+    let (before, next) = (observation.index - start, take_run(&mut rest).unwrap_or_default());
     let mut runs =
-        vec![previous, (rank, before), (seen.rank, 1), (rank, length - before - 1), next];
+        vec![previous, (rank, before), (observation.rank, 1), (rank, length - before - 1), next];
     runs.retain(|(_, length)| *length > 0);
     let mut value = [&header(SPARSE), &body[..kept_bytes]].concat();
     for equal in runs.chunk_by(|one, other| one.0 == other.0) {
@@ -189,7 +189,7 @@ fn take_run(body: &mut &[u8]) -> Option<(u8, usize)> {
     Some((rank, usize::from(n) + 1))
 }
 
-fn corrupt() -> Stop {
+fn corruption_error() -> Stop {
     error("INVALIDOBJ Corrupted HLL object detected")
 }
 
@@ -197,7 +197,7 @@ fn header(encoding: u8) -> Vec<u8> {
     [MAGIC, &[encoding, 0, 0, 0], &i64::MIN.to_le_bytes()].concat()
 }
 
-pub(super) fn dense(registers: &Registers) -> Vec<u8> {
+pub(super) fn encode_dense(registers: &Registers) -> Vec<u8> {
     let mut value = header(DENSE);
     value.reserve_exact(DENSE_BODY_BYTES);
     for ranks in registers.ranks().as_chunks().0 {
@@ -208,7 +208,7 @@ pub(super) fn dense(registers: &Registers) -> Vec<u8> {
 
 /// Encodes the registers in the sparse format. Returns `None` if the string would be too long or a
 /// rank is too high for that format.
-pub(super) fn sparse(registers: &Registers) -> Option<Vec<u8>> {
+pub(super) fn encode_sparse(registers: &Registers) -> Option<Vec<u8>> {
     let mut value = header(SPARSE);
     for run in registers.ranks().chunk_by(|a, b| a == b) {
         put_run(&mut value, run[0], run.len())?;

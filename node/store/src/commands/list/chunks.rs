@@ -190,14 +190,14 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Searches up to `visited_max` items from one end. Calls `found` with the index of each item
-    /// equal to `wanted`, until it returns false.
+    /// Searches up to `visited_max` items from one end. Calls `on_match` with the index of each
+    /// item equal to `wanted`, until it returns false.
     pub(super) fn search(
         self,
         execution: &Execution<'_>,
         (end, visited_max): (End, usize),
         wanted: &[u8],
-        mut found: impl FnMut(usize) -> bool,
+        mut on_match: impl FnMut(usize) -> bool,
     ) -> Outcome {
         let mut visited = 0;
         for items in chunks_from(self.chunks, end, 0) {
@@ -212,7 +212,7 @@ impl<'a> List<'a> {
                 }
                 for (distance, is_equal) in (visited..visited_max).zip(are_equal) {
                     let index = if end == End::Left { distance } else { self.len - 1 - distance };
-                    if is_equal && !found(index) {
+                    if is_equal && !on_match(index) {
                         return Ok(());
                     }
                 }
@@ -335,7 +335,7 @@ pub(super) fn remove_equal(
         let count = equal.min(count_max - removed);
         removed += count;
         let numbers = if end == End::Left { 0..count } else { equal - count..equal };
-        let kept = without(items, wanted, numbers);
+        let kept = without_occurrences(items, wanted, numbers);
         if kept.items().len == 0 || merge_into_neighbor(editor, end, distance, kept.items())? {
             editor.remove(&label.name())?;
         } else {
@@ -348,7 +348,7 @@ pub(super) fn remove_equal(
 
 /// Copies `items`, omitting some occurrences of `wanted`. `numbers` selects which: `0..2` omits the
 /// first two.
-fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
+fn without_occurrences(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
     let (mut kept, mut number) = (NewChunk::of([]), 0);
     for item in items {
         let is_equal = item == wanted;

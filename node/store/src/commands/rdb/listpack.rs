@@ -120,10 +120,10 @@ impl Listpack {
         self.items.extend_from_slice(body);
         let length = head.len() + body.len();
         // Each byte holds 7 bits of the length. The high bit is set in all bytes except the first.
-        let mut mark = 0;
+        let mut high_bit = 0;
         for place in (0..trailer_bytes(length)).rev() {
-            self.items.push(mark | ((length >> (7 * place)) as u8 & 0x7f));
-            mark = 0x80;
+            self.items.push(high_bit | ((length >> (7 * place)) as u8 & 0x7f));
+            high_bit = 0x80;
         }
         self.count += 1;
     }

@@ -78,7 +78,7 @@ impl<'a> Calls<'a> {
     fn execute(&mut self, command: Command<'_>, reply: &mut ReplyWriter) -> Outcome {
         let spec =
             self.find(command).ok_or(error("ERR Unknown Redis command called from script"))?;
-        if !spec.accepts(command.len()) {
+        if !spec.accepts_argument_count(command.len()) {
             return Err(error("ERR Wrong number of args calling Redis command from script"));
         }
         if !spec.is_data() || !spec.serves_scripts {
@@ -130,7 +130,7 @@ impl<'a> Calls<'a> {
 
     /// Returns the result of `work` and its cost in Lua interpreter steps. An error aborts the
     /// script.
-    fn metered<T>(
+    fn run_metered<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Outcome<T>,
     ) -> Result<(T, u64), lua::Stop> {
@@ -237,8 +237,8 @@ impl lua::Host for Calls<'_> {
             lua::Protocol::Resp2 => Protocol::Resp2,
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
-        let ((), steps) = self.metered(|calls| calls.call_and_charge(words, protocol))?;
-        Ok(lua::CommandReply { reply: self.reply.in_one_piece(), steps })
+        let ((), steps) = self.run_metered(|calls| calls.call_and_charge(words, protocol))?;
+        Ok(lua::CommandReply { reply: self.reply.make_contiguous(), steps })
     }
 
     fn cancel_flag(&self) -> Option<lua::Cancel> {
@@ -246,6 +246,6 @@ impl lua::Host for Calls<'_> {
     }
 
     fn allows(&mut self, words: &[&[u8]]) -> Result<(Option<bool>, u64), lua::Stop> {
-        self.metered(|calls| calls.check_and_charge(words))
+        self.run_metered(|calls| calls.check_and_charge(words))
     }
 }

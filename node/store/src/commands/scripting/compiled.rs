@@ -20,7 +20,7 @@ const ENTRY_BYTES: usize = 256;
 /// is the same on all nodes.
 const TEXT_BYTES_PER_STEP: usize = 8;
 
-pub(super) struct Compiled {
+pub(super) struct CompiledScript {
     pub(super) sha: Sha,
     pub(super) code: Script,
     /// The flags declared in the script's shebang line, or `None` if it does not start with `#!`.
@@ -30,7 +30,7 @@ pub(super) struct Compiled {
 
 #[derive(Default)]
 struct Cache {
-    scripts: BTreeMap<(Kind, Sha), Rc<Compiled>>,
+    scripts: BTreeMap<(Kind, Sha), Rc<CompiledScript>>,
     bytes: usize,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn get(
     kind: Kind,
     sha: Sha,
     text: &[u8],
-) -> Outcome<Rc<Compiled>> {
+) -> Outcome<Rc<CompiledScript>> {
     execution.spend(text.len() / TEXT_BYTES_PER_STEP)?;
     // Compare the source too: an attacker can craft two scripts with the same SHA-1, and different
     // nodes may have cached different ones.
@@ -73,7 +73,7 @@ pub(super) fn split_first_line(text: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(text.split_at(text.iter().position(|&byte| byte == b'\n')?))
 }
 
-fn compile(kind: Kind, sha: Sha, text: &[u8]) -> Outcome<Compiled> {
+fn compile(kind: Kind, sha: Sha, text: &[u8]) -> Outcome<CompiledScript> {
     let (mut flags, mut source) = (None, text);
     if text.starts_with(b"#!") {
         let (first_line, rest) =
@@ -93,7 +93,7 @@ fn compile(kind: Kind, sha: Sha, text: &[u8]) -> Outcome<Compiled> {
             Kind::Library => format!("ERR Error compiling function: {reason}"),
         })
     })?;
-    Ok(Compiled { sha, code, flags, text: text.into() })
+    Ok(CompiledScript { sha, code, flags, text: text.into() })
 }
 
 /// Parses `#!lua [flags=flag,…]`.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::calls::Target;
-use super::compiled::{self, Compiled};
+use super::compiled::{self, CompiledScript};
 use super::libraries::{self, Function, NewLibrary};
 use super::run::{Arguments, Callee, register, run};
 use crate::commands::listing::matches;
@@ -34,7 +34,7 @@ pub(super) fn fcall_ro(args: Args<'_>, view: Access<View<'_>>, reply: &mut Reply
 }
 
 struct Call<'a> {
-    library: Rc<Compiled>,
+    library: Rc<CompiledScript>,
     name: Vec<u8>,
     flags: lua::Flags,
     arguments: Arguments<'a>,
@@ -74,7 +74,7 @@ pub(super) fn load(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
     let name = library_name(text)?;
     let mut db = db.open()?;
     if !replaces && libraries::library(db.store, &name).is_some() {
-        return Err(library_exists(&name));
+        return Err(library_exists_error(&name));
     }
     let library = prepare(db.view(), name, text)?;
     libraries::remove(&mut db, &library.name)?;
@@ -83,7 +83,7 @@ pub(super) fn load(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
     Ok(())
 }
 
-fn library_exists(name: &[u8]) -> Stop {
+fn library_exists_error(name: &[u8]) -> Stop {
     error(format!("ERR Library '{}' already exists", for_display(name)))
 }
 
@@ -289,7 +289,7 @@ pub(super) fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
         let text = input.string()?;
         let name = library_name(&text)?;
         if !names.insert(name.clone()) {
-            return Err(library_exists(&name));
+            return Err(library_exists_error(&name));
         }
         if libraries::remove(&mut db, &name)? && policy == Policy::Append {
             return Err(error(format!("ERR Library {} already exists", for_display(&name))));

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::calls::{Calls, LUA_STEPS_PER_STEP, Target};
-use super::compiled::Compiled;
+use super::compiled::CompiledScript;
 use crate::commands::prelude::*;
 use crate::resp::Protocol;
 use crate::state::{Execution, Store};
@@ -18,7 +18,7 @@ pub(super) struct Callee<'a> {
 }
 
 impl Callee<'_> {
-    pub(super) fn script(script: &Compiled) -> Callee<'_> {
+    pub(super) fn script(script: &CompiledScript) -> Callee<'_> {
         Callee { code: &script.code, name: &script.sha, flags: script.flags }
     }
 }
@@ -57,7 +57,7 @@ pub(super) fn run(
     execution.budget().hold_items::<&[u8]>(arguments.words.len())?;
     let words = SmallVec::<[_; 32]>::from_iter(arguments.words);
     let (keys, arguments) = words.split_at(arguments.key_count);
-    let budget = budget(target.store(), execution)?;
+    let budget = reserve_lua_budget(target.store(), execution)?;
     let input = lua::Input {
         name: str::from_utf8(callee.name).unwrap_or_default(),
         keys,
@@ -79,19 +79,19 @@ pub(super) fn run(
     // only the difference.
     let charged_steps = budget.steps - lua_steps_left(execution);
     charge(execution, outcome.steps.saturating_sub(charged_steps))?;
-    reply.encoded(&outcome.reply.map_err(exceeded)?);
+    reply.append_encoded(&outcome.reply.map_err(to_store_limit)?);
     Ok(())
 }
 
 /// Runs a library body and returns the functions that it registers.
-pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::Function>> {
+pub(super) fn register(library: &CompiledScript, view: View<'_>) -> Outcome<Vec<lua::Function>> {
     let View { store, execution } = view;
     // Charge for compilation, because one `FUNCTION RESTORE` can compile many libraries from a
     // short payload.
     charge(execution, library.code.compile_steps())?;
-    let (functions, steps) = view
-        .budget()
-        .for_command(|| -> Outcome<_> { Ok(library.code.functions(budget(store, execution)?)) })?;
+    let (functions, steps) = view.budget().for_command(|| -> Outcome<_> {
+        Ok(library.code.functions(reserve_lua_budget(store, execution)?))
+    })?;
     charge(execution, steps)?;
     functions.map_err(|problem| {
         let reason = match problem {
@@ -100,7 +100,7 @@ pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::F
             lua::LoadError::Stopped(lua::Stop::OutOfSteps) if view.budget().steps_left() > 0 => {
                 "ERR FUNCTION LOAD timeout".into()
             }
-            lua::LoadError::Stopped(limit) => return exceeded(limit).into(),
+            lua::LoadError::Stopped(limit) => return to_store_limit(limit).into(),
         };
         error(format!("ERR Error registering functions: {reason}"))
     })
@@ -108,7 +108,7 @@ pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::F
 
 /// Gives Lua half of the request's memory budget. The other half is for the script's commands and
 /// their changes.
-fn budget(store: &Store, execution: &Execution) -> Outcome<lua::Budget> {
+fn reserve_lua_budget(store: &Store, execution: &Execution) -> Outcome<lua::Budget> {
     let bytes_max = (2 * store.working_bytes()).min(lua::MEMORY_BYTES);
     let memory_bytes = (execution.budget().bytes_left() / 2).min(bytes_max);
     execution.budget().hold(memory_bytes)?;
@@ -123,7 +123,7 @@ fn charge(execution: &Execution, lua_steps: u64) -> Outcome {
     execution.spend(lua_steps as usize / LUA_STEPS_PER_STEP)
 }
 
-fn exceeded(limit: lua::Stop) -> Limit {
+fn to_store_limit(limit: lua::Stop) -> Limit {
     match limit {
         lua::Stop::OutOfSteps => Limit::Steps,
         lua::Stop::OutOfMemory => Limit::Memory,

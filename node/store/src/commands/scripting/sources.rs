@@ -117,7 +117,7 @@ fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
     store.keyspace.remove(SCRIPTS, NEXT_POSITION);
     let mut scripts = Vec::new();
     for position in (next..EVALUATED_MAX).chain(0..next).map(u16::to_be_bytes) {
-        scripts.extend(in_ring(store, position));
+        scripts.extend(ring_entry(store, position));
         store.keyspace.remove(SCRIPTS, &position);
     }
     Some(scripts)
@@ -127,14 +127,14 @@ fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
 /// LRU list. Returns the script that it replaced.
 fn put_into_ring(store: &mut Store, sha: &Sha) -> Option<Sha> {
     let position = next_position(store).unwrap_or([0; 2]);
-    let evicted = in_ring(store, position);
+    let evicted = ring_entry(store, position);
     let next = u16::from_be_bytes(position).wrapping_add(1) % EVALUATED_MAX;
     put(store, NEXT_POSITION, &next.to_be_bytes());
     put(store, &position, sha);
     evicted
 }
 
-fn in_ring(store: &Store, position: [u8; 2]) -> Option<Sha> {
+fn ring_entry(store: &Store, position: [u8; 2]) -> Option<Sha> {
     get(store, &position)?.try_into().ok()
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use crate::commands::prelude::*;
-use crate::commands::scores::{Member, double, new_set, steps_for, write_members};
+use crate::commands::scores::{Member, lookup_steps, new_set, parse_double, write_members};
 use crate::keyspace::score;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,12 +87,12 @@ impl<'a> Input<'a> {
     }
 
     /// Returns an element's weighted score, given its stored value. Infinity times zero gives NaN.
-    fn weighted(self, value: &[u8]) -> f64 {
+    fn weighted_score(self, value: &[u8]) -> f64 {
         if self.set.kind() == Kind::Set { self.weight } else { self.weight * score(value) }
     }
 
     fn members(self) -> impl Iterator<Item = Member<'a>> {
-        self.set.iter().map(move |[name, value]| (name, zero_if_nan(self.weighted(value))))
+        self.set.iter().map(move |[name, value]| (name, zero_if_nan(self.weighted_score(value))))
     }
 }
 
@@ -131,7 +131,8 @@ impl<'a> Combination<'a> {
             match &option[..] {
                 b"weights" if computes_scores && args.len() >= self.inputs.len() => {
                     for input in &mut self.inputs {
-                        input.weight = double(args.word()?, "ERR weight value is not a float")?;
+                        input.weight =
+                            parse_double(args.word()?, "ERR weight value is not a float")?;
                     }
                 }
                 b"aggregate" if computes_scores => self.aggregate = Aggregate::parse(&mut args)?,
@@ -160,7 +161,7 @@ impl<'a> Combination<'a> {
     fn totals(&self, inputs: &[Input<'a>]) -> Outcome<BTreeMap<&'a [u8], f64>> {
         let mut totals = BTreeMap::new();
         for (name, score) in inputs.iter().flat_map(|input| input.members()) {
-            self.view.spend(steps_for(name))?;
+            self.view.spend(lookup_steps(name))?;
             match totals.entry(name) {
                 Entry::Occupied(mut total) => {
                     *total.get_mut() = self.aggregate.apply(*total.get(), score)
@@ -177,11 +178,11 @@ impl<'a> Combination<'a> {
     fn intersection(&self) -> Outcome<Vec<Member<'a>>> {
         let mut members = Vec::new();
         'members: for (name, mut total) in self.inputs[0].members() {
-            self.view.spend(steps_for(name))?;
+            self.view.spend(lookup_steps(name))?;
             for input in &self.inputs[1..] {
-                self.view.spend(steps_for(name))?;
+                self.view.spend(lookup_steps(name))?;
                 let Some(value) = input.set.get(name) else { continue 'members };
-                total = self.aggregate.apply(total, input.weighted(value));
+                total = self.aggregate.apply(total, input.weighted_score(value));
             }
             self.view.budget().push(&mut members, (name, total))?;
             if members.len() == self.limit {
@@ -198,11 +199,11 @@ impl<'a> Combination<'a> {
             // subtract many small inputs or one huge input.
             if input.set.len() < remaining.len() {
                 for [name, _] in input.set.iter() {
-                    self.view.spend(steps_for(name))?;
+                    self.view.spend(lookup_steps(name))?;
                     remaining.remove(name);
                 }
             } else {
-                self.view.spend(remaining.keys().map(|name| steps_for(name)).sum())?;
+                self.view.spend(remaining.keys().map(|name| lookup_steps(name)).sum())?;
                 remaining.retain(|name, _| input.set.get(name).is_none());
             }
         }

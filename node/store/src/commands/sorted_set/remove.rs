@@ -26,17 +26,17 @@ fn remove_ranks(db: &mut Db<'_>, key: &[u8], event: &str, ranks: Range<usize>) -
 }
 
 /// Returns how many members a pop of `count` would remove. `count` must not be negative.
-fn available(db: &Db<'_>, key: &[u8], count: i64) -> Outcome<usize> {
+fn poppable_count(db: &Db<'_>, key: &[u8], count: i64) -> Outcome<usize> {
     Ok(db.view().collection(key, Kind::SortedSet)?.len().min(count as usize))
 }
 
 /// Removes `count` members, which must exist, and writes them to the reply, starting from `end`. If
-/// `nests` is true, each member and its score are wrapped in an array.
+/// `is_nested` is true, each member and its score are wrapped in an array.
 fn pop(
     db: &mut Db<'_>,
     key: &[u8],
     (end, count): (End, usize),
-    nests: bool,
+    is_nested: bool,
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let set = db.view().collection(key, Kind::SortedSet)?;
@@ -48,7 +48,7 @@ fn pop(
     let mut members = set.range(ranks.clone()).map(member);
     let next = move || if end == End::Min { members.next() } else { members.next_back() };
     for (name, score) in std::iter::from_fn(next) {
-        if nests {
+        if is_nested {
             reply.array(2);
         }
         reply.bulk(name);
@@ -57,7 +57,7 @@ fn pop(
     remove_ranks(db, key, event, ranks)
 }
 
-fn at_least(min: i64, text: &[u8], message: &'static str) -> Outcome<i64> {
+fn parse_at_least(min: i64, text: &[u8], message: &'static str) -> Outcome<i64> {
     parse_i64(text).filter(|number| *number >= min).ok_or(error(message))
 }
 
@@ -71,7 +71,7 @@ pub(super) fn zrem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
 
 /// `ZMPOP numkeys key [key …] MIN | MAX [COUNT count]`
 pub(super) fn zmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let key_count = at_least(1, args.word()?, "ERR numkeys should be greater than 0")?;
+    let key_count = parse_at_least(1, args.word()?, "ERR numkeys should be greater than 0")?;
     let keys = args.take_command(key_count as usize).ok_or_else(syntax_error)?;
     let end = match args.keyword().as_deref() {
         Some(b"min") => End::Min,
@@ -80,7 +80,7 @@ pub(super) fn zmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
     };
     let mut count = 1;
     if args.flag("count") {
-        count = at_least(1, args.word()?, "ERR count should be greater than 0")?;
+        count = parse_at_least(1, args.word()?, "ERR count should be greater than 0")?;
     }
     args.end()?;
     let mut db = db.open()?;
@@ -88,7 +88,7 @@ pub(super) fn zmpop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
         reply.null_array();
         return Ok(());
     };
-    let count = available(&db, key, count)?;
+    let count = poppable_count(&db, key, count)?;
     reply.array(2);
     reply.bulk(key);
     reply.array(count);
@@ -135,13 +135,14 @@ fn pop_from_key(
 ) -> Outcome {
     let (key, count) = (args.word()?, args.next());
     args.end()?;
-    let wanted = at_least(0, count.unwrap_or(b"1"), "ERR value is out of range, must be positive")?;
+    let requested =
+        parse_at_least(0, count.unwrap_or(b"1"), "ERR value is out of range, must be positive")?;
     let mut db = db.open()?;
-    let popped = available(&db, key, wanted)?;
+    let popped = poppable_count(&db, key, requested)?;
     // Without a count, the reply is flat even in RESP3.
-    let nests = count.is_some() && reply.is_resp3();
-    reply.array(if nests { popped } else { 2 * popped });
-    pop(&mut db, key, (end, popped), nests, reply)
+    let is_nested = count.is_some() && reply.is_resp3();
+    reply.array(if is_nested { popped } else { 2 * popped });
+    pop(&mut db, key, (end, popped), is_nested, reply)
 }
 
 fn remove_interval(

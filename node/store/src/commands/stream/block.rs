@@ -177,9 +177,12 @@ impl BlockBuf {
 
     /// Appends an entry. Its ID must be higher than all others in the block.
     pub(super) fn push(&mut self, id: Id, fields: Command<'_>) {
-        let shares = self.as_block().shares_names(fields);
-        let stored = fields.words().skip(shares.into()).step_by(1 + usize::from(shares));
-        self.begin_entry(id, stored.clone().map(encoded_len).sum(), shares);
+        let uses_shared_names = self.as_block().shares_names(fields);
+        let stored = fields
+            .words()
+            .skip(uses_shared_names.into())
+            .step_by(1 + usize::from(uses_shared_names));
+        self.begin_entry(id, stored.clone().map(encoded_len).sum(), uses_shared_names);
         for string in stored {
             put_string(&mut self.bytes, string);
         }

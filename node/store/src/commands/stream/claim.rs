@@ -1,7 +1,7 @@
 //! `XCLAIM` and `XAUTOCLAIM`, which transfer ownership of pending entries to another consumer.
 
 use super::editor::{StreamEditor, edit_as_consumer};
-use super::groups::key_and_group;
+use super::groups::require_key_and_group;
 use super::id::Id;
 use super::layout::{Clock, Group, Pending, Stream};
 use crate::commands::prelude::*;
@@ -45,14 +45,14 @@ impl Claim<'_> {
                 b"force" => self.is_forced = true,
                 b"justid" => self.just_ids = true,
                 b"idle" if has_value => {
-                    self.new_idle_ms = number(&mut args, "IDLE option", "XCLAIM")?;
+                    self.new_idle_ms = parse_number(&mut args, "IDLE option", "XCLAIM")?;
                 }
                 b"time" if has_value => {
-                    let time_ms = number(&mut args, "TIME option", "XCLAIM")?;
+                    let time_ms = parse_number(&mut args, "TIME option", "XCLAIM")?;
                     self.new_idle_ms = now_ms.saturating_sub(time_ms);
                 }
                 b"retrycount" if has_value => {
-                    let count = number(&mut args, "RETRYCOUNT option", "XCLAIM")?;
+                    let count = parse_number(&mut args, "RETRYCOUNT option", "XCLAIM")?;
                     self.retry_count = (count >= 0).then_some(count);
                 }
                 b"lastid" if has_value => self.last_id = Id::parse(args.word()?)?,
@@ -71,7 +71,12 @@ impl Claim<'_> {
         Ok(())
     }
 
-    fn attempt(&self, editor: &mut StreamEditor<'_, '_>, group: Group, id: Id) -> Outcome<Attempt> {
+    fn try_claim(
+        &self,
+        editor: &mut StreamEditor<'_, '_>,
+        group: Group,
+        id: Id,
+    ) -> Outcome<Attempt> {
         if !editor.view().has_entry(id)? {
             editor.remove_pending(group, id)?;
             return Ok(Attempt::Deleted);
@@ -105,7 +110,7 @@ impl Claim<'_> {
     }
 }
 
-fn number(args: &mut Args<'_>, what: &str, command: &str) -> Outcome<i64> {
+fn parse_number(args: &mut Args<'_>, what: &str, command: &str) -> Outcome<i64> {
     parse_i64(args.word()?)
         .ok_or_else(|| error(format!("ERR Invalid {what} argument for {command}")))
 }
@@ -116,8 +121,8 @@ fn number(args: &mut Args<'_>, what: &str, command: &str) -> Outcome<i64> {
 pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, consumer] = args.words()?;
     edit_as_consumer(&mut db.open()?, key, |editor| {
-        let group = key_and_group(editor.view(), key, name, "")?;
-        let idle_ms_min = number(&mut args, "min-idle-time", "XCLAIM")?;
+        let group = require_key_and_group(editor.view(), key, name, "")?;
+        let idle_ms_min = parse_number(&mut args, "min-idle-time", "XCLAIM")?;
         let mut claim = Claim { consumer, idle_ms_min, ..Claim::default() };
         editor.budget().hold_items::<Id>(2 * args.len())?;
         let ids = Vec::from_iter(args.clone().map_while(|word| Id::parse(word).ok()));
@@ -129,7 +134,7 @@ pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         editor.touch_consumer(group, consumer)?;
         let mut claimed = Vec::new();
         for id in ids {
-            if let Attempt::Claimed = claim.attempt(editor, group, id)? {
+            if let Attempt::Claimed = claim.try_claim(editor, group, id)? {
                 claimed.push(id);
             }
         }
@@ -144,7 +149,7 @@ pub(super) fn xautoclaim(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let [key, name, consumer] = args.words()?;
-    let idle_ms_min = number(&mut args, "min-idle-time", "XAUTOCLAIM")?;
+    let idle_ms_min = parse_number(&mut args, "min-idle-time", "XAUTOCLAIM")?;
     let mut claim = Claim { consumer, idle_ms_min, ..Claim::default() };
     let (start, mut count) = (Id::parse_start(args.word()?)?, 100);
     while let Some(option) = args.keyword() {
@@ -158,7 +163,7 @@ pub(super) fn xautoclaim(
         }
     }
     edit_as_consumer(&mut db.open()?, key, |editor| {
-        let group = key_and_group(editor.view(), key, name, "")?;
+        let group = require_key_and_group(editor.view(), key, name, "")?;
         editor.touch_consumer(group, consumer)?;
         claim_from(editor, group, &claim, start, count, reply)
     })
@@ -179,7 +184,7 @@ fn claim_from(
     let mut cursor = editor.view().ids(editor.view().ranks_of(&prefix, start..=Id::MAX)).next();
     for _ in 0..count.saturating_mul(ATTEMPTS_PER_ENTRY) {
         let Some(id) = cursor else { break };
-        match claim.attempt(editor, group, id)? {
+        match claim.try_claim(editor, group, id)? {
             Attempt::Claimed => budget.push(&mut claimed, id)?,
             Attempt::Deleted => budget.push(&mut deleted, id)?,
             Attempt::Skipped => {}

@@ -149,7 +149,7 @@ impl<'a> StreamEditor<'a, '_> {
 
     /// Removes a consumer group along with its consumers and pending entries.
     pub(super) fn remove_group(&mut self, name: &[u8], group: Group) -> Outcome {
-        let consumers = self.view().named::<Consumer>(&group.consumers())?;
+        let consumers = self.view().list_by_name::<Consumer>(&group.consumers())?;
         self.execution.budget().hold(consumers.iter().map(|(name, _)| name.len()).sum())?;
         for consumer in Vec::from_iter(consumers.into_iter().map(|(name, _)| name.to_vec())) {
             self.remove_consumer(group, &consumer)?;

@@ -39,7 +39,7 @@ pub(super) fn subcommand_error(command: &str, subcommand: &str) -> Stop {
 }
 
 /// Looks up a consumer group, failing with the `NOGROUP` message that `XGROUP` and `XINFO` use.
-pub(super) fn group_of_key(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outcome<Group> {
+pub(super) fn require_group(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outcome<Group> {
     stream.group(name)?.ok_or_else(|| {
         let (name, key) = (for_display(name), for_display(key));
         error(format!("NOGROUP No such consumer group '{name}' for key name '{key}'"))
@@ -48,7 +48,7 @@ pub(super) fn group_of_key(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outco
 
 /// Looks up a consumer group, failing with the `NOGROUP` message that consumer commands use,
 /// followed by `suffix`.
-pub(super) fn key_and_group(
+pub(super) fn require_key_and_group(
     stream: Stream<'_>,
     key: &[u8],
     name: &[u8],
@@ -60,7 +60,7 @@ pub(super) fn key_and_group(
     })
 }
 
-fn existing(stream: Stream<'_>) -> Outcome<Stream<'_>> {
+fn require_stream(stream: Stream<'_>) -> Outcome<Stream<'_>> {
     if !stream.exists() {
         return Err(error(
             "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may \
@@ -75,7 +75,7 @@ pub(super) fn create(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
     let [key, name, id] = args.words()?;
     let Options { makes_stream, entries_read } = Options::read(args.clone(), "CREATE")?;
     edit(&mut db.open()?, key, "xgroup-create", |editor| {
-        let stream = if makes_stream { editor.view() } else { existing(editor.view())? };
+        let stream = if makes_stream { editor.view() } else { require_stream(editor.view())? };
         if args.len() > 3 {
             return Err(subcommand_error("XGROUP", "CREATE"));
         }
@@ -94,8 +94,8 @@ pub(super) fn setid(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
     let [key, name, id] = args.words()?;
     let entries_read = Options::read(args.clone(), "SETID")?.entries_read;
     edit(&mut db.open()?, key, "xgroup-setid", |editor| {
-        let stream = existing(editor.view())?;
-        let number = group_of_key(stream, key, name)?.number;
+        let stream = require_stream(editor.view())?;
+        let number = require_group(stream, key, name)?.number;
         if args.len() > 2 {
             return Err(subcommand_error("XGROUP", "SETID"));
         }
@@ -109,7 +109,7 @@ pub(super) fn setid(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWri
 pub(super) fn destroy(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name] = args.words()?;
     edit(&mut db.open()?, key, "xgroup-destroy", |editor| {
-        let group = existing(editor.view())?.group(name)?;
+        let group = require_stream(editor.view())?.group(name)?;
         if let Some(group) = group {
             editor.remove_group(name, group)?;
         }
@@ -126,7 +126,7 @@ pub(super) fn createconsumer(
 ) -> Outcome {
     let [key, name, consumer] = args.words()?;
     edit(&mut db.open()?, key, "xgroup-createconsumer", |editor| {
-        let group = group_of_key(existing(editor.view())?, key, name)?;
+        let group = require_group(require_stream(editor.view())?, key, name)?;
         let is_new = editor.view().consumer(group, consumer)?.is_none();
         if is_new {
             editor.touch_consumer(group, consumer)?;
@@ -144,7 +144,7 @@ pub(super) fn delconsumer(
 ) -> Outcome {
     let [key, name, consumer] = args.words()?;
     edit(&mut db.open()?, key, "xgroup-delconsumer", |editor| {
-        let group = group_of_key(existing(editor.view())?, key, name)?;
+        let group = require_group(require_stream(editor.view())?, key, name)?;
         reply.count(editor.remove_consumer(group, consumer)?);
         Ok(())
     })

@@ -98,7 +98,7 @@ pub(super) enum NewId {
 impl NewId {
     pub(super) fn parse(text: &[u8]) -> Outcome<NewId> {
         match text.strip_suffix(b"-*") {
-            Some(ms) if text.len() <= TEXT_BYTES_MAX => Ok(NewId::InMillisecond(number(ms)?)),
+            Some(ms) if text.len() <= TEXT_BYTES_MAX => Ok(NewId::InMillisecond(parse_number(ms)?)),
             _ if text == b"*" => Ok(NewId::Automatic),
             _ => Ok(NewId::Exact(Id::parse(text)?)),
         }
@@ -122,20 +122,20 @@ impl NewId {
 
 fn parse_with_default(text: &[u8], default_sequence: u64) -> Outcome<Id> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(invalid());
+        return Err(invalid_id_error());
     }
     Ok(match text.iter().position(|byte| *byte == b'-') {
-        Some(dash) => Id::new(number(&text[..dash])?, number(&text[dash + 1..])?),
-        None => Id::new(number(text)?, default_sequence),
+        Some(dash) => Id::new(parse_number(&text[..dash])?, parse_number(&text[dash + 1..])?),
+        None => Id::new(parse_number(text)?, default_sequence),
     })
 }
 
 /// Parses one half of an ID. As in Redis, it may have leading spaces, `+` or zeros.
-fn number(text: &[u8]) -> Outcome<u64> {
-    let text = std::str::from_utf8(text.trim_ascii_start()).map_err(|_| invalid())?;
-    text.parse().map_err(|_| invalid())
+fn parse_number(text: &[u8]) -> Outcome<u64> {
+    let text = std::str::from_utf8(text.trim_ascii_start()).map_err(|_| invalid_id_error())?;
+    text.parse().map_err(|_| invalid_id_error())
 }
 
-fn invalid() -> Stop {
+fn invalid_id_error() -> Stop {
     error("ERR Invalid stream ID specified as stream command argument")
 }

@@ -1,15 +1,15 @@
 //! The `XINFO` subcommands.
 
 use super::block::ENTRIES_MAX;
-use super::groups::{group_of_key, subcommand_error};
+use super::groups::{require_group, subcommand_error};
 use super::id::Id;
-use super::layout::{Clock, Consumer, Counters, Group, Name, Section, Stream, corrupt};
+use super::layout::{Clock, Consumer, Counters, Group, Name, Section, Stream, corruption_error};
 use crate::commands::prelude::*;
 
 /// The default `COUNT` of `XINFO STREAM key FULL`.
 const DEFAULT_COUNT: usize = 10;
 
-fn existing<'a>(view: View<'a>, key: &[u8]) -> Outcome<Stream<'a>> {
+fn require_stream<'a>(view: View<'a>, key: &[u8]) -> Outcome<Stream<'a>> {
     let stream = Stream::open(view, key)?;
     if stream.exists() { Ok(stream) } else { Err(error("ERR no such key")) }
 }
@@ -27,8 +27,9 @@ pub(super) fn consumers(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let ([key, name], view) = (args.words()?, view.open()?);
-    let stream = existing(view, key)?;
-    let consumers = stream.named::<Consumer>(&group_of_key(stream, key, name)?.consumers())?;
+    let stream = require_stream(view, key)?;
+    let consumers =
+        stream.list_by_name::<Consumer>(&require_group(stream, key, name)?.consumers())?;
     reply.array(consumers.len());
     for (name, consumer) in consumers {
         reply.map(4);
@@ -46,8 +47,9 @@ pub(super) fn groups(
     view: Access<View<'_>>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let stream = existing(view.open()?, args.word()?)?;
-    let (counters, groups) = (stream.counters()?, stream.named::<Group>(&Section::Groups.name())?);
+    let stream = require_stream(view.open()?, args.word()?)?;
+    let (counters, groups) =
+        (stream.counters()?, stream.list_by_name::<Group>(&Section::Groups.name())?);
     reply.array(groups.len());
     for (name, group) in groups {
         reply.map(6);
@@ -77,12 +79,12 @@ pub(super) fn stream(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let view = view.open()?;
-    let stream = existing(view, args.word()?)?;
+    let stream = require_stream(view, args.word()?)?;
     let (full_count, counters) = (read_full_count(args)?, stream.counters()?);
     reply.map(if full_count.is_some() { 9 } else { 10 });
     write_counters(&counters, reply);
     if let Some(count) = full_count {
-        return Full { stream, counters, clock: Clock::of(view), count }.write(reply);
+        return FullInfo { stream, counters, clock: Clock::of(view), count }.write(reply);
     }
     field(reply, "groups").count(stream.ranks(&Section::Groups.name()).len());
     let last_id = stream.last_entry()?.map(|entry| entry.id);
@@ -123,7 +125,7 @@ fn write_counters(counters: &Counters, reply: &mut ReplyWriter) {
 }
 
 /// Writes the fields that are specific to `XINFO STREAM key FULL`.
-struct Full<'a> {
+struct FullInfo<'a> {
     stream: Stream<'a>,
     counters: Counters,
     clock: Clock,
@@ -131,11 +133,11 @@ struct Full<'a> {
     count: usize,
 }
 
-impl Full<'_> {
+impl FullInfo<'_> {
     fn write(&self, reply: &mut ReplyWriter) -> Outcome {
         let entries = self.stream.entries(Id::ZERO..=Id::MAX)?.take(self.count);
         self.stream.write_entries(entries, field(reply, "entries"))?;
-        let groups = self.stream.named::<Group>(&Section::Groups.name())?;
+        let groups = self.stream.list_by_name::<Group>(&Section::Groups.name())?;
         field(reply, "groups").array(groups.len());
         for (name, group) in groups {
             reply.map(7);
@@ -148,7 +150,7 @@ impl Full<'_> {
     }
 
     fn write_consumers(&self, group: Group, reply: &mut ReplyWriter) -> Outcome {
-        let consumers = self.stream.named::<Consumer>(&group.consumers())?;
+        let consumers = self.stream.list_by_name::<Consumer>(&group.consumers())?;
         field(reply, "consumers").array(consumers.len());
         for (name, consumer) in consumers {
             reply.map(5);
@@ -172,7 +174,7 @@ impl Full<'_> {
         field(reply, "pel-count").count(ranks.len());
         field(reply, "pending").array(ranks.len().min(self.count));
         for id in self.stream.ids(ranks).take(self.count) {
-            let pending = self.stream.pending(group, id)?.ok_or_else(corrupt)?;
+            let pending = self.stream.pending(group, id)?.ok_or_else(corruption_error)?;
             reply.array(3 + usize::from(with_owners));
             id.write(reply);
             if with_owners {

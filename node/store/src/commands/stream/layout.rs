@@ -209,10 +209,10 @@ impl Clock {
 }
 
 fn decode<T: BorshDeserialize>(value: &[u8]) -> Outcome<T> {
-    borsh::from_slice(value).map_err(|_| corrupt())
+    borsh::from_slice(value).map_err(|_| corruption_error())
 }
 
-pub(super) fn corrupt() -> Stop {
+pub(super) fn corruption_error() -> Stop {
     error("ERR the stream is damaged: delete its key")
 }
 
@@ -230,12 +230,12 @@ impl<'a> Stream<'a> {
         Ok(self.elements.get(name.bytes()))
     }
 
-    fn decoded<T: BorshDeserialize>(self, name: &Name) -> Outcome<Option<T>> {
+    fn get_decoded<T: BorshDeserialize>(self, name: &Name) -> Outcome<Option<T>> {
         self.get(name)?.map(decode).transpose()
     }
 
     pub(super) fn header(self) -> Outcome<Header> {
-        Ok(self.decoded(&Section::Header.name())?.unwrap_or_default())
+        Ok(self.get_decoded(&Section::Header.name())?.unwrap_or_default())
     }
 
     pub(super) fn blocks(self) -> impl ExactSizeIterator<Item = Block<'a>> {
@@ -295,19 +295,20 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn group(self, name: &[u8]) -> Outcome<Option<Group>> {
-        self.decoded(&Section::Groups.name().and(name))
+        self.get_decoded(&Section::Groups.name().and(name))
     }
 
     pub(super) fn consumer(self, group: Group, name: &[u8]) -> Outcome<Option<Consumer>> {
-        self.decoded(&group.consumers().and(name))
+        self.get_decoded(&group.consumers().and(name))
     }
 
     pub(super) fn pending(self, group: Group, id: Id) -> Outcome<Option<Pending>> {
-        self.decoded(&group.pending().and_id(id))
+        self.get_decoded(&group.pending().and_id(id))
     }
 
     pub(super) fn owner_name(self, pending: Pending) -> Outcome<&'a [u8]> {
-        let name = self.get(&Section::ConsumerNames.of(pending.owner))?.ok_or_else(corrupt)?;
+        let name =
+            self.get(&Section::ConsumerNames.of(pending.owner))?.ok_or_else(corruption_error)?;
         self.execution.spend(name.len() / STEP_BYTES)?;
         Ok(name)
     }
@@ -355,7 +356,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Returns all consumer groups, or all of one group's consumers, sorted by name.
-    pub(super) fn named<T: BorshDeserialize + Counted>(
+    pub(super) fn list_by_name<T: BorshDeserialize + Counted>(
         self,
         prefix: &Name,
     ) -> Outcome<Vec<(&'a [u8], T)>> {
@@ -427,7 +428,7 @@ impl Counters {
 
     /// Returns the number of entries ever added with IDs up to `id`. This can be derived only if
     /// `id` is at the start or end of the stream.
-    pub(super) fn added_up_to(&self, id: Id) -> Option<i64> {
+    pub(super) fn entries_added_up_to(&self, id: Id) -> Option<i64> {
         let Header { last_id, entries_added, .. } = self.header;
         if entries_added == 0 || (self.header.len == 0 && id <= last_id) {
             return Some(entries_added);
@@ -451,7 +452,7 @@ impl Counters {
         let may_skip = group.last_id < self.first_id || self.has_gap_from(group.last_id);
         let entries_read = match group.entries_read {
             Some(count) if !may_skip => Some(count.wrapping_add(1)),
-            _ => self.added_up_to(id),
+            _ => self.entries_added_up_to(id),
         };
         group.last_id = id;
         group.entries_read = entries_read.filter(|count| *count != UNKNOWN);
@@ -464,6 +465,6 @@ impl Counters {
             return Some(len as i64);
         }
         let read = group.entries_read.filter(|_| !self.has_gap_from(group.last_id));
-        Some(added.wrapping_sub(read.or_else(|| self.added_up_to(group.last_id))?))
+        Some(added.wrapping_sub(read.or_else(|| self.entries_added_up_to(group.last_id))?))
     }
 }

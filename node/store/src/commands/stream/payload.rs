@@ -12,7 +12,7 @@ use super::block::{Block, BlockBuf};
 use super::editor::{StreamEditor, edit_silently};
 use super::id::Id;
 use super::layout::{
-    Clock, Consumer, Group, Header, NEVER, Pending, Section, Stream, UNKNOWN, corrupt,
+    Clock, Consumer, Group, Header, NEVER, Pending, Section, Stream, UNKNOWN, corruption_error,
 };
 use crate::commands::prelude::*;
 use crate::commands::rdb::listpack::{Items, Listpack};
@@ -50,7 +50,7 @@ pub(in crate::commands) fn dump(
         write_id(id, out);
     }
     out.number(counters.header.entries_added as u64);
-    let groups = stream.named::<Group>(&Section::Groups.name())?;
+    let groups = stream.list_by_name::<Group>(&Section::Groups.name())?;
     out.count(groups.len());
     for (name, group) in groups {
         out.string(name)?;
@@ -70,21 +70,21 @@ fn write_node(block: Block<'_>, out: &mut Writer<'_>) -> Outcome {
     }
     node.integer(0);
     for entry in block.entries() {
-        let (id, shares) = (entry.id, entry.has_shared_names());
+        let (id, uses_shared_names) = (entry.id, entry.has_shared_names());
         let pair_count = entry.fields().count() as i64;
-        node.integer(if shares { SHARED_NAMES } else { 0 });
+        node.integer(if uses_shared_names { SHARED_NAMES } else { 0 });
         node.integer(id.ms().wrapping_sub(base.ms()) as i64);
         node.integer(id.sequence().wrapping_sub(base.sequence()) as i64);
-        if !shares {
+        if !uses_shared_names {
             node.integer(pair_count);
         }
         for [name, value] in entry.fields() {
-            if !shares {
+            if !uses_shared_names {
                 node.string(name);
             }
             node.string(value);
         }
-        node.integer(if shares { 3 + pair_count } else { 4 + 2 * pair_count });
+        node.integer(if uses_shared_names { 3 + pair_count } else { 4 + 2 * pair_count });
     }
     out.string(&base.to_bytes())?;
     out.string(&node.finish())
@@ -101,12 +101,12 @@ fn write_group(stream: Stream<'_>, group: Group, clock: Clock, out: &mut Writer<
     let ranks = stream.ranks(&group.pending());
     out.count(ranks.len());
     for id in stream.ids(ranks) {
-        let pending = stream.pending(group, id)?.ok_or_else(corrupt)?;
+        let pending = stream.pending(group, id)?.ok_or_else(corruption_error)?;
         out.bytes(&id.to_bytes())?;
         out.bytes(&clock.unix_ms(pending.delivered_ms).to_le_bytes())?;
         out.number(pending.delivery_count as u64);
     }
-    let consumers = stream.named::<Consumer>(&group.consumers())?;
+    let consumers = stream.list_by_name::<Consumer>(&group.consumers())?;
     out.count(consumers.len());
     for (name, consumer) in consumers {
         out.string(name)?;
@@ -255,7 +255,7 @@ impl Builder<'_, '_> {
         let entries_read = if self.release >= Release::Redis7 {
             Some(input.number()? as i64).filter(|count| *count != UNKNOWN)
         } else {
-            Stream::open(self.db.view(), self.key)?.counters()?.added_up_to(last_id)
+            Stream::open(self.db.view(), self.key)?.counters()?.entries_added_up_to(last_id)
         };
         let group = self.edit(|editor| {
             require(editor.view().group(&name)?.is_none())?;

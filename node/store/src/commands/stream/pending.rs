@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use super::editor::edit_silently;
-use super::groups::key_and_group;
+use super::groups::require_key_and_group;
 use super::id::Id;
-use super::layout::{Clock, Consumer, Group, Stream, corrupt};
+use super::layout::{Clock, Consumer, Group, Stream, corruption_error};
 use crate::commands::prelude::*;
 
 /// The arguments `[IDLE milliseconds] start end count [consumer]`.
@@ -54,7 +54,7 @@ pub(super) fn xpending(
     let filter = (!args.is_empty()).then(|| Filter::read(args)).transpose()?;
     let view = view.open()?;
     let stream = Stream::open(view, key)?;
-    let group = key_and_group(stream, key, name, "")?;
+    let group = require_key_and_group(stream, key, name, "")?;
     match filter {
         Some(filter) => write_list(stream, group, filter, Clock::of(view), reply),
         None => write_summary(stream, group, reply),
@@ -75,7 +75,7 @@ fn write_summary(stream: Stream<'_>, group: Group, reply: &mut ReplyWriter) -> O
     first.write(reply);
     ids.next_back().unwrap_or(first).write(reply);
     let (position, mut owner_count) = (reply.len_bytes(), 0);
-    for (name, consumer) in stream.named::<Consumer>(&group.consumers())? {
+    for (name, consumer) in stream.list_by_name::<Consumer>(&group.consumers())? {
         let count = stream.ranks(&consumer.pending()).len();
         if count > 0 {
             reply.array(2);
@@ -105,7 +105,7 @@ fn write_list(
         if count == filter.count {
             break;
         }
-        let pending = stream.pending(group, id)?.ok_or_else(corrupt)?;
+        let pending = stream.pending(group, id)?.ok_or_else(corruption_error)?;
         let idle_ms = clock.idle_ms(pending.delivered_ms);
         if idle_ms >= filter.idle_ms_min {
             reply.array(4);

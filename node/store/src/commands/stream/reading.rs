@@ -2,9 +2,9 @@
 
 use super::block::Entry;
 use super::editor::{StreamEditor, edit_as_consumer};
-use super::groups::key_and_group;
+use super::groups::require_key_and_group;
 use super::id::Id;
-use super::layout::{Group, Pending, Stream, corrupt};
+use super::layout::{Group, Pending, Stream, corruption_error};
 use crate::commands::prelude::*;
 
 /// `CLAIM` stops after skipping this many deleted pending entries. The next call resumes after
@@ -30,7 +30,7 @@ pub(in crate::commands) struct StreamRead<'a> {
 
 /// Buffers the per-stream parts of the reply, because the reply header needs the number of streams
 /// with results, which is known only at the end.
-struct Served {
+struct StreamReplies {
     stream_count: usize,
     body: ReplyWriter,
 }
@@ -89,7 +89,7 @@ impl<'a> StreamRead<'a> {
     }
 
     pub(super) fn group_of(&self, stream: Stream<'_>, key: &[u8]) -> Outcome<Group> {
-        key_and_group(stream, key, self.group, " in XREADGROUP with GROUP option")
+        require_key_and_group(stream, key, self.group, " in XREADGROUP with GROUP option")
     }
 
     /// Returns each key with its ID.
@@ -126,9 +126,12 @@ fn check_group_option(option: &str, has_group: bool) -> Outcome {
     Ok(())
 }
 
-impl Served {
-    fn new(reply: &ReplyWriter) -> Served {
-        Served { stream_count: 0, body: ReplyWriter::new(reply.protocol(), reply.room_bytes()) }
+impl StreamReplies {
+    fn new(reply: &ReplyWriter) -> StreamReplies {
+        StreamReplies {
+            stream_count: 0,
+            body: ReplyWriter::new(reply.protocol(), reply.room_bytes()),
+        }
     }
 
     /// Starts the reply for one stream. The caller must then write an array of entries.
@@ -155,16 +158,16 @@ impl Served {
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key …] id|$|+ [id|$|+ …]`
 pub(super) fn xread(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let request = StreamRead::read(args, false)?;
-    let (view, mut served) = (view.open()?, Served::new(reply));
+    let (view, mut replies) = (view.open()?, StreamReplies::new(reply));
     for (key, id) in request.streams() {
         let stream = Stream::open(view, key)?;
         let after = read_start(stream, id)?;
         let mut entries = stream.entries_after(after)?.take(request.count).peekable();
         if entries.peek().is_some() {
-            stream.write_entries(entries, served.begin(key))?;
+            stream.write_entries(entries, replies.begin(key))?;
         }
     }
-    served.finish(reply)
+    replies.finish(reply)
 }
 
 /// Returns the ID after which `XREAD` starts reading.
@@ -184,17 +187,17 @@ pub(super) fn read_start(stream: Stream<'_>, text: &[u8]) -> Outcome<Id> {
 /// STREAMS key [key …] id|> [id|> …]`
 pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let request = StreamRead::read(args, true)?;
-    let (mut db, mut served) = (db.open()?, Served::new(reply));
+    let (mut db, mut replies) = (db.open()?, StreamReplies::new(reply));
     for (key, id) in request.streams() {
         edit_as_consumer(&mut db, key, |editor| {
             let group = request.group_of(editor.view(), key)?;
             match history_start(id)? {
-                Some(after) => redeliver(editor, &request, group, after, served.begin(key)),
-                None => deliver(editor, &request, group, key, &mut served),
+                Some(after) => redeliver(editor, &request, group, after, replies.begin(key)),
+                None => deliver(editor, &request, group, key, &mut replies),
             }
         })?;
     }
-    served.finish(reply)
+    replies.finish(reply)
 }
 
 /// Returns the ID after which a consumer wants to read its pending entries, or `None` if it wants
@@ -219,7 +222,7 @@ fn deliver(
     request: &StreamRead<'_>,
     group: Group,
     key: &[u8],
-    served: &mut Served,
+    replies: &mut StreamReplies,
 ) -> Outcome {
     let idle_ids = idle_ids(editor, request, group)?;
     let mut new_ids = Vec::new();
@@ -231,7 +234,7 @@ fn deliver(
         editor.touch_consumer(group, request.consumer)?;
         return Ok(());
     }
-    let reply = served.begin(key);
+    let reply = replies.begin(key);
     reply.array(idle_ids.len() + new_ids.len());
     for id in idle_ids {
         claim(editor, request, group, id, reply)?;
@@ -260,7 +263,7 @@ fn idle_ids(
         }
     }
     for id in deleted {
-        let pending = editor.view().pending(group, id)?.ok_or_else(corrupt)?;
+        let pending = editor.view().pending(group, id)?.ok_or_else(corruption_error)?;
         editor.remove(&group.delivered_at(pending.delivered_ms).and_id(id))?;
     }
     Ok(idle)
@@ -273,8 +276,8 @@ fn claim(
     id: Id,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let old = editor.view().pending(group, id)?.ok_or_else(corrupt)?;
-    let entry = editor.view().entry(id)?.ok_or_else(corrupt)?;
+    let old = editor.view().pending(group, id)?.ok_or_else(corruption_error)?;
+    let entry = editor.view().entry(id)?.ok_or_else(corruption_error)?;
     write_delivery(editor, request, entry, Some(old), reply)?;
     let pending = Pending {
         owner: editor.activate_consumer(group, request.consumer)?,
@@ -292,10 +295,10 @@ fn write_delivery(
     earlier: Option<Pending>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let claims = request.idle_ms_min.is_some();
-    reply.array(if claims { 4 } else { 2 });
+    let has_claim_option = request.idle_ms_min.is_some();
+    reply.array(if has_claim_option { 4 } else { 2 });
     editor.view().write_fields(entry.id, Some(entry), reply)?;
-    if claims {
+    if has_claim_option {
         reply.integer(earlier.map_or(0, |it| editor.clock.idle_ms(it.delivered_ms)));
         reply.integer(earlier.map_or(0, |it| it.delivery_count));
     }
@@ -339,7 +342,7 @@ fn redeliver(
     for id in ids {
         editor.view().write_entry(id, reply)?;
         if editor.view().has_entry(id)? {
-            let mut pending = editor.view().pending(group, id)?.ok_or_else(corrupt)?;
+            let mut pending = editor.view().pending(group, id)?.ok_or_else(corruption_error)?;
             pending.delivered_ms = editor.clock.now_ms;
             pending.delivery_count = pending.delivery_count.wrapping_add(1);
             editor.set_pending(group, id, pending)?;

@@ -35,7 +35,7 @@ impl Groups {
     pub(super) fn for_policy(stream: Stream<'_>, policy: Policy) -> Outcome<Groups> {
         let mut groups = Vec::new();
         if policy != Policy::KeepReferences {
-            for (_, group) in stream.named(&Section::Groups.name())? {
+            for (_, group) in stream.list_by_name(&Section::Groups.name())? {
                 stream.execution.budget().push(&mut groups, group)?;
             }
         }

@@ -8,7 +8,7 @@
 use super::block::{Block, ENTRIES_MAX};
 use super::editor::StreamEditor;
 use super::id::Id;
-use super::layout::{BLOCK_STEPS, Header, Section, corrupt};
+use super::layout::{BLOCK_STEPS, Header, Section, corruption_error};
 use super::references::{Groups, Policy};
 use crate::commands::prelude::*;
 
@@ -58,12 +58,12 @@ impl Trim {
         }
         if args.flag("maxlen") {
             self.read_precision(args)?;
-            self.threshold = Some(Threshold::MaxLen(non_negative(args, "MAXLEN")?));
+            self.threshold = Some(Threshold::MaxLen(parse_non_negative(args, "MAXLEN")?));
         } else if args.flag("minid") {
             self.read_precision(args)?;
             self.threshold = Some(Threshold::MinId(Id::parse(args.word()?)?));
         } else if args.flag("limit") {
-            self.limit = Some(non_negative(args, "LIMIT")?);
+            self.limit = Some(parse_non_negative(args, "LIMIT")?);
         } else {
             return Ok(false);
         }
@@ -148,7 +148,7 @@ impl Trim {
             if surplus == len {
                 editor.remove_block(base)?;
             } else {
-                let first_kept = block.entries().nth(surplus).ok_or_else(corrupt)?.id;
+                let first_kept = block.entries().nth(surplus).ok_or_else(corruption_error)?.id;
                 editor.set_block(&block.filtered(|id| id >= first_kept))?;
             }
             groups.remove_pending(editor, &ids)?;
@@ -212,7 +212,7 @@ fn take_unchecked(
     Ok(ids)
 }
 
-fn non_negative(args: &mut Args<'_>, option: &str) -> Outcome<usize> {
+fn parse_non_negative(args: &mut Args<'_>, option: &str) -> Outcome<usize> {
     usize::try_from(args.integer()?)
         .map_err(|_| error(format!("ERR The {option} argument must be >= 0.")))
 }

@@ -1,6 +1,6 @@
 //! Queries that the node uses to handle a blocked `XREAD` or `XREADGROUP`.
 
-use super::layout::{Stream, corrupt};
+use super::layout::{Stream, corruption_error};
 use super::reading::{StreamRead, history_start, read_start};
 use crate::commands::prelude::*;
 use crate::resp::{Command, CommandBuf};
@@ -44,7 +44,7 @@ pub(in crate::commands) fn availability(
     if count == 0
         && let Some(id) = stream.ids(stream.ranks_delivered_until(group, i64::MAX)).next()
     {
-        let oldest = stream.pending(group, id)?.ok_or_else(corrupt)?;
+        let oldest = stream.pending(group, id)?.ok_or_else(corruption_error)?;
         return Ok(Availability::At(
             idle_ms_min.unsigned_abs().saturating_add_signed(oldest.delivered_ms),
         ));
@@ -86,20 +86,20 @@ pub(in crate::commands) fn without_block(command: Command<'_>) -> CommandBuf {
 
 /// Returns the `XREAD` with each `$` replaced by its stream's last ID, or `None` if the command
 /// would fail.
-pub(in crate::commands) fn pinned(
+pub(in crate::commands) fn resolve_last_ids(
     view: View<'_>,
     command: Command<'_>,
     request: &StreamRead<'_>,
 ) -> Option<CommandBuf> {
     let id_count = request.streams().count();
-    let mut pinned = CommandBuf::of(command.words().take(command.len() - id_count));
+    let mut resolved = CommandBuf::of(command.words().take(command.len() - id_count));
     for (key, id) in request.streams() {
         if id == b"$" {
             let last = Stream::open(view, key).ok()?.header().ok()?.last_id;
-            pinned.push(format!("{}-{}", last.ms(), last.sequence()).as_bytes());
+            resolved.push(format!("{}-{}", last.ms(), last.sequence()).as_bytes());
         } else {
-            pinned.push(id);
+            resolved.push(id);
         }
     }
-    Some(pinned)
+    Some(resolved)
 }

@@ -24,7 +24,7 @@ pub(crate) struct Compaction {
 }
 
 /// Tracks how much of one key's original state the earlier undo log entries already restore.
-struct Restored {
+struct RestoredState {
     /// The index of the key's first undo log entry. It serves as the key's id in the set of
     /// elements that are already restored.
     first: usize,
@@ -72,21 +72,21 @@ impl Keyspace {
 /// Returns a flag for each change, which is true if the undo log still needs it. A change to only a
 /// few elements gets one flag per element.
 fn find_needed(changes: &[(u8, Position, Change)]) -> Vec<bool> {
-    let mut keys: BTreeMap<(u8, &[u8]), Restored> = BTreeMap::new();
+    let mut keys: BTreeMap<(u8, &[u8]), RestoredState> = BTreeMap::new();
     let mut elements = BTreeSet::new();
     let mut has_lost_event = false;
     let mut needed_flags = Vec::new();
     for (index, (db, _, change)) in changes.iter().enumerate() {
-        let nothing = Restored { first: index, is_entire_record: false };
+        let nothing_restored = RestoredState { first: index, is_entire_record: false };
         let name = (*db, change.key().unwrap_or_default());
         match change {
             Change::Inserted(_) | Change::Replaced(_) => {
-                let restored = keys.entry(name).or_insert(nothing);
+                let restored = keys.entry(name).or_insert(nothing_restored);
                 needed_flags.push(!restored.is_entire_record);
                 restored.is_entire_record = true;
             }
             Change::Elements { old_elements, .. } if old_elements.len() <= ELEMENTS_MAX => {
-                let restored = keys.entry(name).or_insert(nothing);
+                let restored = keys.entry(name).or_insert(nothing_restored);
                 for old_element in old_elements {
                     needed_flags.push(
                         !restored.is_entire_record

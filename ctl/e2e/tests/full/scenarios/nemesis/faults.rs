@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use ctl::verification::faults::{FIRST_GROUP_OFFSET, Fault, topology};
+use ctl::verification::faults::{FIRST_GROUP_OFFSET, Fault, partition_links};
 use rand::Rng;
 use redis_client::{Client, CommandResult};
 use rustix::process::{Pid, Signal, kill_process};
@@ -166,7 +166,7 @@ impl Fleet {
                 let node = all[self.rng.random_range(0..all.len())];
                 (Active::Chaos(node), vec![self.shift_clock(node)])
             }
-            _ => (Active::Cut(self.cut(&topology(fault, &all))), Vec::new()),
+            _ => (Active::Cut(self.cut(&partition_links(fault, &all))), Vec::new()),
         }
     }
 

@@ -92,7 +92,7 @@ mod long_runs {
             Upgrade { cluster: &cluster, routes: &routes, load, leader_changes_ns: Vec::new() };
         let backup_ns = upgrade.run();
 
-        let missing = clients.shared.missing();
+        let missing = clients.shared.untested_commands();
         let (shared, mut history) = cluster.runtime.block_on(clients.stop());
         let (delivery, record) = cluster.runtime.block_on(actors.finish(DELIVERY_TIMEOUT));
         let waits_ns = history.operations.iter().map(|it| it.returned_ns - it.invoked_ns);
