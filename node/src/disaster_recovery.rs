@@ -315,7 +315,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     let stamp = |value: &Value| match value {
         Value::Batch { payload, .. } => LogEntry::read(payload)
             .ok()
-            .map(|entry| entry.head.stamp_ms.saturating_add_signed(entry.head.behind_ms)),
+            .map(|entry| entry.head.stamp_ms.saturating_add_signed(entry.head.wall_offset_ms)),
         _ => None,
     };
     // To save memory, this log collects only the slots in which a configuration was accepted.
@@ -347,7 +347,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
         last_slot: last_slot.max(configuration.slot).max(loaded.below.previous()).0,
         confirmed_slot: confirmed.0,
         time_ms: time_ms
-            .unwrap_or(loaded.store.time_ms().saturating_add_signed(loaded.store.behind_ms())),
+            .unwrap_or(loaded.store.time_ms().saturating_add_signed(loaded.store.wall_offset_ms())),
         configuration: configuration.number,
         members: backup::members(configuration),
         corruption: corruption.or(unreadable).or(lost_snapshot),

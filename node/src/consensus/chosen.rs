@@ -91,7 +91,10 @@ impl ChosenLog {
             next: state.below,
             configuration: state.configuration.clone(),
             order: state.order.clone(),
-            time: LogTime { ms: state.store.time_ms(), behind_ms: state.store.behind_ms() },
+            time: LogTime {
+                ms: state.store.time_ms(),
+                wall_offset_ms: state.store.wall_offset_ms(),
+            },
             unapplied: VecDeque::new(),
             unapplied_bytes: 0,
             has_ticked: false,
@@ -248,7 +251,7 @@ impl Consensus {
         }
         let time = &mut self.log.time;
         time.ms = head.stamp_ms.max(rule!(LogTimeIsMonotonic, time.ms));
-        time.behind_ms = head.behind_ms;
+        time.wall_offset_ms = head.wall_offset_ms;
         self.measure_time(now);
         Some(ValidEntry { head, batches })
     }

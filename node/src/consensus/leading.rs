@@ -124,9 +124,10 @@ impl Consensus {
             .map(|batch| if rejects_growth { batch.without_growth() } else { batch })
             .collect();
         self.leading.needs_time_mark = false;
-        let behind_ms = self.log_time.clock.map_or(0, |clock| clock.behind_ms);
+        let wall_offset_ms = self.log_time.clock.map_or(0, |clock| clock.wall_offset_ms);
         let (seed, limits) = (self.random.next_u64(), self.limits());
-        let payload = Entry::encode(Head { ballot, stamp_ms, behind_ms, seed, limits }, &batches);
+        let payload =
+            Entry::encode(Head { ballot, stamp_ms, wall_offset_ms, seed, limits }, &batches);
         if let Some(throttle) = &mut self.throttle {
             throttle.bytes -= (payload.len() + RECORD_BYTES) as i64;
         }

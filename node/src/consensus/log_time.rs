@@ -121,7 +121,7 @@ impl Consensus {
         }
         if rule!(WallTimeFollowsClocks, true)
             && clock.correct(now.mono_us, (low_ms, high_ms))
-            && clock.behind_ms.abs_diff(self.log.time.behind_ms) >= CORRECTION_MS_MIN
+            && clock.wall_offset_ms.abs_diff(self.log.time.wall_offset_ms) >= CORRECTION_MS_MIN
         {
             self.request_time_mark();
         }

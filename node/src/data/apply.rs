@@ -87,7 +87,7 @@ impl Data {
             let applying = self.store.begin_entry(EntryMetadata {
                 slot: slot.0,
                 stamp_ms: rule!(ApplyUsesLogTime, head.stamp_ms, instead_of = now.wall_ms),
-                behind_ms: head.behind_ms,
+                wall_offset_ms: head.wall_offset_ms,
                 seed: head.seed,
                 limits: head.limits,
             });
@@ -127,7 +127,7 @@ impl Data {
     fn apply_batch(&mut self, applying: Applying, batch: &Batch, requests: Vec<BatchedRequest>) {
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
         let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
-        let wall_ms = applying.time_ms.saturating_add_signed(self.store.behind_ms());
+        let wall_ms = applying.time_ms.saturating_add_signed(self.store.wall_offset_ms());
         let mut lookahead = self.store.benefits_from_prefetch().then(|| batch.commands());
         for index in 0.. {
             if let Some(lookahead) = &mut lookahead

@@ -25,7 +25,7 @@ pub struct Head {
     /// The log time (`log/time.rs`).
     pub stamp_ms: u64,
     /// Wall time minus log time.
-    pub behind_ms: i64,
+    pub wall_offset_ms: i64,
     /// Random seed for commands that need random numbers.
     pub seed: u64,
     pub limits: Limits,
@@ -83,12 +83,12 @@ mod tests {
             batches in vec(vec(vec(vec(any::<u8>(), 0..20), 1..5), 0..8), 0..4),
             numbers: [u64; 8], configuration: u32, node: u32, steps_max: u64, working_bytes: u64,
         ) {
-            let [round, stamp_ms, behind_ms, seed, data_bytes_max, value_bytes_max, start, nonce] =
+            let [round, stamp_ms, wall_offset_ms, seed, data_bytes_max, value_bytes_max, start, nonce] =
                 numbers;
             let (node, process) = (NodeId(node), ProcessId { start, nonce });
             let limits = Limits { data_bytes_max, value_bytes_max, steps_max, working_bytes };
             let ballot = Ballot { configuration, round, node };
-            let head = Head { ballot, stamp_ms, behind_ms: behind_ms as i64, seed, limits };
+            let head = Head { ballot, stamp_ms, wall_offset_ms: wall_offset_ms as i64, seed, limits };
             let built = batches.iter().zip(0..).map(|(commands, number)| {
                 let mut builder = BatchBuilder::default();
                 commands.iter().for_each(|argv| builder.push(argv, false));

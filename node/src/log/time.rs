@@ -11,9 +11,9 @@
 //! elapsed.
 //!
 //! **Wall time** is for commands that take an absolute time: `PXAT` and `EXPIREAT`. It is the log
-//! time plus `behind_ms`, an offset stored in each entry. A new leader adds the leaderless period
+//! time plus `wall_offset_ms`, an offset stored in each entry. A new leader adds the leaderless period
 //! to this offset, based on the lower median of the wall clocks in its phase 1 quorum. Later, it
-//! corrects `behind_ms` if the clocks of a quorum all differ from the wall time in the same
+//! corrects `wall_offset_ms` if the clocks of a quorum all differ from the wall time in the same
 //! direction. Phase 1 promises wait for an fsync, so their clock readings are slightly old and the
 //! first correction follows immediately.
 //!
@@ -75,7 +75,7 @@ impl LogTimeSample {
 pub struct LogTime {
     pub ms: u64,
     /// The entry's wall time minus its log time.
-    pub behind_ms: i64,
+    pub wall_offset_ms: i64,
 }
 
 /// The leader's clock. It supplies each entry's two timestamps and is used to check TTLs.
@@ -83,7 +83,7 @@ pub struct LogTime {
 pub struct LogClock {
     start: LogTimeSample,
     /// Wall time minus log time.
-    pub behind_ms: i64,
+    pub wall_offset_ms: i64,
     /// The leaderless period before this clock started, if it had an implausible length and has not
     /// been reported yet.
     pub uncounted: Option<UncountedOutage>,
@@ -99,7 +99,7 @@ impl LogClock {
         quorum_ms: u64,
         leader_activity: Option<LogTimeSample>,
     ) -> Self {
-        let last_wall_ms = last.ms.saturating_add_signed(last.behind_ms);
+        let last_wall_ms = last.ms.saturating_add_signed(last.wall_offset_ms);
         let (stopped_ms, gap_ms) = match rule!(ObservedLogTimeOverridesWallClocks, leader_activity)
         {
             Some(leader_activity) => {
@@ -125,13 +125,13 @@ impl LogClock {
             instead_of = last.ms == 0 || quorum_ms < last.ms
         );
         let log_ms = if is_new_cluster { quorum_ms } else { resumed_ms.max(last.ms) };
-        let behind_ms = (quorum_ms.wrapping_sub(log_ms) as i64).max(last.behind_ms);
+        let wall_offset_ms = (quorum_ms.wrapping_sub(log_ms) as i64).max(last.wall_offset_ms);
         let uncounted = uncounted.filter(|_| !is_new_cluster);
-        LogClock { start: LogTimeSample::new(mono_us, log_ms), behind_ms, uncounted }
+        LogClock { start: LogTimeSample::new(mono_us, log_ms), wall_offset_ms, uncounted }
     }
 
     pub fn wall_ms(&self, mono_us: u64) -> u64 {
-        self.ms(mono_us).saturating_add_signed(self.behind_ms)
+        self.ms(mono_us).saturating_add_signed(self.wall_offset_ms)
     }
 
     pub fn ms(&self, mono_us: u64) -> u64 {
@@ -139,8 +139,8 @@ impl LogClock {
         rule!(
             LogTimeNeverCatchesUp,
             log_ms,
-            instead_of =
-                log_ms + (self.behind_ms.max(0) as u64).min(self.start.ago_us(mono_us) / 4_000)
+            instead_of = log_ms
+                + (self.wall_offset_ms.max(0) as u64).min(self.start.ago_us(mono_us) / 4_000)
         )
     }
 
@@ -155,7 +155,7 @@ impl LogClock {
         let corrected_ms = wall_ms.max(low_ms).min(high_ms);
         let is_wrong = corrected_ms > wall_ms || wall_ms - corrected_ms > DELAY_MS_MAX;
         if is_wrong {
-            self.behind_ms = corrected_ms.wrapping_sub(self.ms(mono_us)) as i64;
+            self.wall_offset_ms = corrected_ms.wrapping_sub(self.ms(mono_us)) as i64;
         }
         is_wrong
     }
@@ -164,8 +164,8 @@ impl LogClock {
     /// during the pause, just as it does while there is no leader.
     pub fn after_pause(self, paused_at_us: u64, resumed_at_us: u64) -> LogClock {
         let pause_start = LogTimeSample::new(paused_at_us, self.ms(paused_at_us));
-        let last = LogTime { ms: pause_start.log_ms, behind_ms: self.behind_ms };
-        let wall_ms = pause_start.ms(resumed_at_us).saturating_add_signed(self.behind_ms);
+        let last = LogTime { ms: pause_start.log_ms, wall_offset_ms: self.wall_offset_ms };
+        let wall_ms = pause_start.ms(resumed_at_us).saturating_add_signed(self.wall_offset_ms);
         LogClock::start(resumed_at_us, last, wall_ms, Some(pause_start))
     }
 }
@@ -177,10 +177,10 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
     const LEADER_ACTIVITY: Option<LogTimeSample> =
         Some(LogTimeSample { mono_us: 0, log_ms: 100_000 });
-    const LAST: LogTime = LogTime { ms: 100_000, behind_ms: 0 };
+    const LAST: LogTime = LogTime { ms: 100_000, wall_offset_ms: 0 };
 
     fn times(clock: &LogClock, mono_us: u64) -> (u64, u64) {
-        (clock.ms(mono_us), clock.ms(mono_us).saturating_add_signed(clock.behind_ms))
+        (clock.ms(mono_us), clock.ms(mono_us).saturating_add_signed(clock.wall_offset_ms))
     }
 
     #[test]
@@ -212,7 +212,7 @@ mod tests {
             // so each new leader estimates it from the wall clocks. Log time must not advance.
             let clock = LogClock::start(from_us, last, wall_ms, None);
             assert_eq!(times(&clock, from_us), (100_000, wall_ms), "after gap {gap}");
-            last = LogTime { ms: clock.ms(from_us), behind_ms: clock.behind_ms };
+            last = LogTime { ms: clock.ms(from_us), wall_offset_ms: clock.wall_offset_ms };
         }
     }
 
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn log_time_ahead_of_wall_clocks_keeps_advancing() {
         let year_ms = 365 * 24 * 3_600_000;
-        let last = LogTime { ms: year_ms, behind_ms: 7_000 };
+        let last = LogTime { ms: year_ms, wall_offset_ms: 7_000 };
         let clock = LogClock::start(0, last, 1_000, None);
         assert_eq!(times(&clock, 0), (year_ms, year_ms + 7_000));
         assert_eq!(times(&clock, 5 * SECOND_US), (year_ms + 5_000, year_ms + 12_000));
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn time_that_is_already_in_the_log_is_not_added_again() {
         let hour_us = 3_600 * SECOND_US;
-        let last = LogTime { ms: 3_700_000, behind_ms: 0 };
+        let last = LogTime { ms: 3_700_000, wall_offset_ms: 0 };
         let clock = LogClock::start(hour_us, last, 365 * 24 * 3_600_000, LEADER_ACTIVITY);
         assert_eq!(clock.ms(hour_us), 3_700_000);
     }

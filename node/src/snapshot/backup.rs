@@ -85,7 +85,7 @@ fn read_backup_facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
         keys: head.records,
         state_hash: format!("{:032x}", head.state_hash),
         store_version: configuration.store_version,
-        time_ms: head.time_ms.saturating_add_signed(head.behind_ms),
+        time_ms: head.time_ms.saturating_add_signed(head.wall_offset_ms),
         users: state.store.users().iter().map(|user| user.name.clone()).collect(),
     })
 }

@@ -36,7 +36,7 @@ pub struct EntryMetadata {
     /// earlier entry had a later timestamp.
     pub stamp_ms: u64,
     /// Wall time minus log time.
-    pub behind_ms: i64,
+    pub wall_offset_ms: i64,
     pub seed: u64,
     pub limits: Limits,
 }
@@ -152,9 +152,9 @@ impl Store {
     /// Starts applying a log entry: sets the time and the resource limits for its commands, and
     /// removes some expired keys.
     pub fn begin_entry(&mut self, entry: EntryMetadata) -> Applying {
-        let EntryMetadata { slot, stamp_ms, behind_ms, seed, limits } = entry;
+        let EntryMetadata { slot, stamp_ms, wall_offset_ms, seed, limits } = entry;
         let applying = Applying { slot, time_ms: stamp_ms.max(self.time_ms()), seed };
-        self.set_behind_ms(behind_ms);
+        self.set_behind_ms(wall_offset_ms);
         self.set_limits(limits);
         self.mark_time(applying);
         applying

@@ -296,9 +296,9 @@ impl Keyspace {
         &mut self,
         db: u8,
         time_ms: u64,
-        behind_ms: i64,
+        wall_offset_ms: i64,
     ) -> Option<Vec<u8>> {
-        let due = self.database(db).first_expired_key(time_ms, behind_ms)?.to_vec();
+        let due = self.database(db).first_expired_key(time_ms, wall_offset_ms)?.to_vec();
         // Removing an expired key must abort transactions that watch it. When a test disables this
         // rule, `rule!` returns log slot 0, which keeps the removal from being recorded as a
         // change.

@@ -164,7 +164,7 @@ pub struct Store {
     time_ms: u64,
     /// Wall time minus log time. It changes after a period without a leader, and as clocks drift or
     /// are adjusted.
-    behind_ms: i64,
+    wall_offset_ms: i64,
     /// The store version, which determines how log entries are applied. 0 until it is set.
     version: u32,
     /// The limits from the log entry being applied.
@@ -223,7 +223,7 @@ impl Store {
             keys: database.table.len(),
             expiring: database.deadlines.len(),
             expiring_hashes: database.expiring_hashes,
-            mean_ttl_ms: database.deadlines.mean_ttl_ms(self.time_ms, self.behind_ms),
+            mean_ttl_ms: database.deadlines.mean_ttl_ms(self.time_ms, self.wall_offset_ms),
         };
         self.keyspace.visible_databases().iter().map(stats).collect()
     }
@@ -288,28 +288,30 @@ impl Store {
         self.time_ms
     }
 
-    pub fn behind_ms(&self) -> i64 {
-        self.behind_ms
+    pub fn wall_offset_ms(&self) -> i64 {
+        self.wall_offset_ms
     }
 
     /// Sets the clock offset (wall time minus log time). A decrease is ignored while expired keys
     /// are still in memory, because it could make them unexpired again. Every entry carries the
     /// offset, so a later entry eventually applies the decrease.
-    pub fn set_behind_ms(&mut self, behind_ms: i64) {
-        if behind_ms >= self.behind_ms || !rule!(ExpiredKeyNeverReturns, self.has_expired_keys()) {
-            self.behind_ms = behind_ms;
+    pub fn set_behind_ms(&mut self, wall_offset_ms: i64) {
+        if wall_offset_ms >= self.wall_offset_ms
+            || !rule!(ExpiredKeyNeverReturns, self.has_expired_keys())
+        {
+            self.wall_offset_ms = wall_offset_ms;
         }
     }
 
     pub(crate) fn has_expired(&self, expires: ExpiresAt) -> bool {
-        expires.has_passed(self.time_ms, self.behind_ms)
+        expires.has_passed(self.time_ms, self.wall_offset_ms)
     }
 
     /// Returns the earliest deadline of any key or field. At that time, the leader should propose a
     /// time mark (a log entry without commands), and keep doing so until all expired keys are
     /// removed.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        let first = |db| self.keyspace.database(db).first_deadline_ms(self.behind_ms);
+        let first = |db| self.keyspace.database(db).first_deadline_ms(self.wall_offset_ms);
         self.keyspace.used_below(DATABASES).filter_map(first).min()
     }
 
@@ -356,7 +358,7 @@ impl Store {
         let sum = |db: usize| keyspace.database(db as u8).table.totals().state_hash;
         let data: [u128; USERS as usize + 1] = std::array::from_fn(sum);
         let sums = (data, keyspace.key_versions.sum());
-        let numbers = (keyspace.secret.0, self.time_ms, self.behind_ms);
+        let numbers = (keyspace.secret.0, self.time_ms, self.wall_offset_ms);
         xxh3_128(
             &borsh::to_vec(&(sums, numbers, self.version()))
                 .expect("serializing integers cannot fail"),

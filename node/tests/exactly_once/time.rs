@@ -447,7 +447,7 @@ pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
             keys.expect("no key is past its deadline").to_bytes(store::resp::Protocol::Resp2);
         assert!(keys == b"*0\r\n", "expired keys reappeared");
     }
-    assert_eq!(store.behind_ms(), -4_000);
+    assert_eq!(store.wall_offset_ms(), -4_000);
 }
 
 /// A paused leader may already have been replaced, so the log time it reports to peers must exclude

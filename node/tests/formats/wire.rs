@@ -141,8 +141,13 @@ fn log_entries_keep_their_format() {
         steps_max: 400_000_000,
         working_bytes: 256 << 20,
     };
-    let head =
-        Head { ballot: ballot(7), stamp_ms: 0x0102_0304_0506, behind_ms: 9, seed: 0x1122, limits };
+    let head = Head {
+        ballot: ballot(7),
+        stamp_ms: 0x0102_0304_0506,
+        wall_offset_ms: 9,
+        seed: 0x1122,
+        limits,
+    };
     let batch = |node, commands: &[[&str; 3]]| {
         let mut builder = BatchBuilder::default();
         commands.iter().for_each(|argv| builder.push(argv, argv[0] == "SET"));

@@ -71,8 +71,8 @@ fn draw_clock(chance: &mut Chance, plan: &Plan, id: NodeId) -> Clock {
 
 pub fn draw_wild_offset_ms(chance: &mut Chance, plan: &Plan) -> i64 {
     let year_ms = 365 * 86_400_000;
-    let behind_ms = if plan.nodes == 3 { 0 } else { year_ms };
-    let offset_ms = chance.below(year_ms + behind_ms) as i64 - behind_ms as i64;
+    let wall_offset_ms = if plan.nodes == 3 { 0 } else { year_ms };
+    let offset_ms = chance.below(year_ms + wall_offset_ms) as i64 - wall_offset_ms as i64;
     // A clock jump looks like an outage to a new leader, which ignores outages longer than seven
     // days. Scale down half of the offsets so that they fall below that limit.
     if offset_ms % 2 == 0 { offset_ms } else { offset_ms / 128 }

@@ -89,7 +89,10 @@ impl CommandGenerator {
         let text = match word {
             "$script" => row.script.replace("$number", &random_below(200).to_string()),
             "$sha" => {
-                return self.shas.get(random_below(self.shas.len().max(1) as u64) as usize).cloned();
+                return self
+                    .shas
+                    .get(random_below(self.shas.len().max(1) as u64) as usize)
+                    .cloned();
             }
             "$payload" => return self.payload.clone(),
             "$function" => return self.has_library.then(|| Bytes::from("shuffle")),

@@ -57,8 +57,8 @@ impl TimeFormat {
     /// Converts a future expiration time to a TTL or Unix timestamp in milliseconds.
     pub(super) fn reported_ms(self, view: View<'_>, expires: ExpiresAt) -> u64 {
         match self.absolute {
-            true => expires.unix_ms(view.behind_ms()),
-            false => expires.log_ms(view.behind_ms()) - view.now_ms(),
+            true => expires.unix_ms(view.wall_offset_ms()),
+            false => expires.log_ms(view.wall_offset_ms()) - view.now_ms(),
         }
     }
 }
@@ -87,12 +87,16 @@ impl Condition {
 
     /// Whether the condition allows replacing the expiration time `old` with `new`. No expiration
     /// counts as an infinite TTL.
-    pub(super) fn is_met(self, old: ExpiresAt, new: ExpiresAt, behind_ms: i64) -> bool {
+    pub(super) fn is_met(self, old: ExpiresAt, new: ExpiresAt, wall_offset_ms: i64) -> bool {
         match self {
             Condition::HasNoExpiry => old.is_never(),
             Condition::HasExpiry => !old.is_never(),
-            Condition::IsLater => !old.is_never() && new.log_ms(behind_ms) > old.log_ms(behind_ms),
-            Condition::IsSooner => old.is_never() || new.log_ms(behind_ms) < old.log_ms(behind_ms),
+            Condition::IsLater => {
+                !old.is_never() && new.log_ms(wall_offset_ms) > old.log_ms(wall_offset_ms)
+            }
+            Condition::IsSooner => {
+                old.is_never() || new.log_ms(wall_offset_ms) < old.log_ms(wall_offset_ms)
+            }
         }
     }
 }
@@ -114,14 +118,14 @@ fn expire(
     let (time, mut db) = (integer(time)?, db.open()?);
     let expires =
         form.deadline(time, db.view().now_ms()).ok_or_else(|| invalid_time_error(command))?;
-    let behind_ms = db.view().behind_ms();
+    let wall_offset_ms = db.view().wall_offset_ms();
     let Some(old) = db.find(key) else {
         reply.integer(0);
         return Ok(());
     };
     let mut conditions = Condition::ALL.into_iter().zip(are_set);
     let is_met =
-        conditions.all(|(it, is_set)| !is_set || it.is_met(old.expires(), expires, behind_ms));
+        conditions.all(|(it, is_set)| !is_set || it.is_met(old.expires(), expires, wall_offset_ms));
     if is_met {
         db.set_expires(key, expires)?;
     }

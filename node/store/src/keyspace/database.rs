@@ -100,19 +100,19 @@ impl Database {
     }
 
     /// Returns the earliest deadline of any key or field, in log time.
-    pub(crate) fn first_deadline_ms(&self, behind_ms: i64) -> Option<u64> {
-        let of_keys = self.deadlines.first_ms(behind_ms);
-        of_keys.into_iter().chain(self.field_deadlines.first_ms(behind_ms)).min()
+    pub(crate) fn first_deadline_ms(&self, wall_offset_ms: i64) -> Option<u64> {
+        let of_keys = self.deadlines.first_ms(wall_offset_ms);
+        of_keys.into_iter().chain(self.field_deadlines.first_ms(wall_offset_ms)).min()
     }
 
     /// Like [`Database::first_expired_key`], but returns the hash with the earliest expired field.
     pub(crate) fn first_hash_with_expired_field(
         &self,
         time_ms: u64,
-        behind_ms: i64,
+        wall_offset_ms: i64,
     ) -> Option<&[u8]> {
-        let (expires, position) = self.field_deadlines.first(behind_ms)?;
-        if !expires.has_passed(time_ms, behind_ms) {
+        let (expires, position) = self.field_deadlines.first(wall_offset_ms)?;
+        if !expires.has_passed(time_ms, wall_offset_ms) {
             return None;
         }
         let due = self.table.tree().first_with(position, &|record| {
@@ -123,9 +123,9 @@ impl Database {
 
     /// Returns the key with the earliest expiration deadline, if it has expired by log time
     /// `time_ms`.
-    pub(super) fn first_expired_key(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
-        let (expires, position) = self.deadlines.first(behind_ms)?;
-        if !expires.has_passed(time_ms, behind_ms) {
+    pub(super) fn first_expired_key(&self, time_ms: u64, wall_offset_ms: i64) -> Option<&[u8]> {
+        let (expires, position) = self.deadlines.first(wall_offset_ms)?;
+        if !expires.has_passed(time_ms, wall_offset_ms) {
             return None;
         }
         let due = self.table.tree().first_with(position, &|record| record.expires() == expires);

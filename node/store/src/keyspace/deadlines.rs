@@ -50,29 +50,29 @@ impl Deadlines {
         }
     }
 
-    /// Returns the earliest deadline. `behind_ms` is wall time minus log time.
-    pub(crate) fn first(&self, behind_ms: i64) -> Option<(ExpiresAt, Position)> {
+    /// Returns the earliest deadline. `wall_offset_ms` is wall time minus log time.
+    pub(crate) fn first(&self, wall_offset_ms: i64) -> Option<(ExpiresAt, Position)> {
         if self.len() == 0 {
             return None;
         }
         let firsts = self.0.iter().filter_map(Tree::first);
-        firsts.map(|(first, ())| *first).min_by_key(|(expires, _)| expires.log_ms(behind_ms))
+        firsts.map(|(first, ())| *first).min_by_key(|(expires, _)| expires.log_ms(wall_offset_ms))
     }
 
     /// Returns the earliest deadline, in log time.
-    pub(crate) fn first_ms(&self, behind_ms: i64) -> Option<u64> {
-        self.first(behind_ms).map(|(expires, _)| expires.log_ms(behind_ms))
+    pub(crate) fn first_ms(&self, wall_offset_ms: i64) -> Option<u64> {
+        self.first(wall_offset_ms).map(|(expires, _)| expires.log_ms(wall_offset_ms))
     }
 
     /// Estimates the average TTL at log time `time_ms`, from evenly spaced samples.
-    pub(crate) fn mean_ttl_ms(&self, time_ms: u64, behind_ms: i64) -> u64 {
+    pub(crate) fn mean_ttl_ms(&self, time_ms: u64, wall_offset_ms: i64) -> u64 {
         const SAMPLES: usize = 32;
         let mut sum_ms = 0;
         for tree in &self.0 {
             for sample in 0..SAMPLES {
                 let rank = tree.len() * (2 * sample + 1) / (2 * SAMPLES);
                 let Some(((expires, _), ())) = tree.iter_from(rank).next() else { break };
-                let left_ms = expires.log_ms(behind_ms).saturating_sub(time_ms);
+                let left_ms = expires.log_ms(wall_offset_ms).saturating_sub(time_ms);
                 sum_ms += u128::from(left_ms) * tree.len() as u128;
             }
         }
@@ -81,13 +81,13 @@ impl Deadlines {
 
     /// Returns the earliest deadline that has not yet passed at `time_ms`. The argument and the
     /// result are in log time.
-    pub(crate) fn next_ms(&self, time_ms: u64, behind_ms: i64) -> Option<u64> {
+    pub(crate) fn next_ms(&self, time_ms: u64, wall_offset_ms: i64) -> Option<u64> {
         let after_ms = time_ms.saturating_add(1);
-        let wall_after_ms = after_ms.saturating_add_signed(behind_ms);
+        let wall_after_ms = after_ms.saturating_add_signed(wall_offset_ms);
         let afters = [ExpiresAt::at_log_ms(after_ms), ExpiresAt::at_unix_ms(wall_after_ms)];
         let trees = self.0.iter().zip(afters);
         let next = trees
             .filter_map(|(tree, after)| tree.iter_from(tree.rank((after, Position(0)))).next());
-        next.map(|((expires, _), ())| expires.log_ms(behind_ms)).min()
+        next.map(|((expires, _), ())| expires.log_ms(wall_offset_ms)).min()
     }
 }

@@ -34,24 +34,24 @@ impl ExpiresAt {
         self.0 & WALL != 0
     }
 
-    /// Returns true if the deadline has passed at log time `time_ms`. `behind_ms` is wall time
+    /// Returns true if the deadline has passed at log time `time_ms`. `wall_offset_ms` is wall time
     /// minus log time.
-    pub(crate) fn has_passed(self, time_ms: u64, behind_ms: i64) -> bool {
-        !self.is_never() && self.log_ms(behind_ms) <= time_ms
+    pub(crate) fn has_passed(self, time_ms: u64, wall_offset_ms: i64) -> bool {
+        !self.is_never() && self.log_ms(wall_offset_ms) <= time_ms
     }
 
     /// Returns the log time at which the deadline passes.
-    pub(crate) fn log_ms(self, behind_ms: i64) -> u64 {
+    pub(crate) fn log_ms(self, wall_offset_ms: i64) -> u64 {
         match self.0 & WALL {
             0 => self.0,
-            _ => (self.0 & !WALL).saturating_sub_signed(behind_ms),
+            _ => (self.0 & !WALL).saturating_sub_signed(wall_offset_ms),
         }
     }
 
     /// Returns the wall time at which the deadline passes.
-    pub(crate) fn unix_ms(self, behind_ms: i64) -> u64 {
+    pub(crate) fn unix_ms(self, wall_offset_ms: i64) -> u64 {
         match self.0 & WALL {
-            0 => self.0.saturating_add_signed(behind_ms),
+            0 => self.0.saturating_add_signed(wall_offset_ms),
             _ => self.0 & !WALL,
         }
     }

@@ -184,14 +184,14 @@ impl Record {
     }
 
     /// Whether the key, or all of its fields, have expired at log time `time_ms`.
-    pub(crate) fn has_expired(&self, time_ms: u64, behind_ms: i64) -> bool {
-        let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, behind_ms);
+    pub(crate) fn has_expired(&self, time_ms: u64, wall_offset_ms: i64) -> bool {
+        let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, wall_offset_ms);
         has_passed(self.expires())
             || self.expiring_hash().is_some_and(|hash| {
                 // Fast path: usually the first field has not expired, which avoids the searches in
                 // `Unexpired::new`.
                 hash.deadlines_from(0).next().is_some_and(has_passed)
-                    && Unexpired::new(hash, time_ms, behind_ms).len() == 0
+                    && Unexpired::new(hash, time_ms, wall_offset_ms).len() == 0
             })
     }
 

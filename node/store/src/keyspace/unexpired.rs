@@ -31,13 +31,13 @@ impl<'a> From<Collection<'a>> for Unexpired<'a> {
 }
 
 impl<'a> Unexpired<'a> {
-    /// Selects the elements that have not expired at log time `time_ms`. `behind_ms` is wall time
+    /// Selects the elements that have not expired at log time `time_ms`. `wall_offset_ms` is wall time
     /// minus log time.
-    pub(crate) fn new(all: Collection<'a>, time_ms: u64, behind_ms: i64) -> Self {
+    pub(crate) fn new(all: Collection<'a>, time_ms: u64, wall_offset_ms: i64) -> Self {
         if !all.has_deadlines() {
             return all.into();
         }
-        let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, behind_ms);
+        let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, wall_offset_ms);
         let front_start = all.count_deadlines(|it| !it.is_in_wall_time() && has_passed(it));
         let front_end = all.count_deadlines(|it| !it.is_in_wall_time());
         let back_start = all.count_deadlines(|it| !it.is_in_wall_time() || has_passed(it));

@@ -60,7 +60,7 @@ impl Store {
             while count_max > 0
                 && self.events.command_bytes < event_bytes_max
                 && let Some(key) =
-                    self.keyspace.remove_first_expired(db, self.time_ms, self.behind_ms)
+                    self.keyspace.remove_first_expired(db, self.time_ms, self.wall_offset_ms)
             {
                 count_max -= 1;
                 self.note_expired(db, &key);
@@ -70,7 +70,7 @@ impl Store {
                 && let Some(key) = self
                     .keyspace
                     .database(db)
-                    .first_hash_with_expired_field(self.time_ms, self.behind_ms)
+                    .first_hash_with_expired_field(self.time_ms, self.wall_offset_ms)
             {
                 let key = key.to_vec();
                 self.remove_if_expired(db, &key);
@@ -81,12 +81,13 @@ impl Store {
 
     /// Removes a key if it has expired, or if all its fields have. Returns whether it was removed.
     pub(super) fn remove_if_expired(&mut self, db: u8, key: &[u8]) -> bool {
-        let first_ms = self.keyspace.database(db).first_deadline_ms(self.behind_ms);
+        let first_ms = self.keyspace.database(db).first_deadline_ms(self.wall_offset_ms);
         if first_ms.is_none_or(|ms| ms > self.time_ms) {
             return false;
         }
         let record = self.keyspace.find(db, key);
-        let Some(record) = record.filter(|it| it.has_expired(self.time_ms, self.behind_ms)) else {
+        let Some(record) = record.filter(|it| it.has_expired(self.time_ms, self.wall_offset_ms))
+        else {
             return false;
         };
         let has_key_expired = self.has_expired(record.expires());
@@ -103,7 +104,7 @@ impl Store {
 
     /// Whether any expired field in this database is still in memory.
     pub(super) fn has_expired_fields(&self, db: u8) -> bool {
-        let first_ms = self.keyspace.database(db).field_deadlines.first_ms(self.behind_ms);
+        let first_ms = self.keyspace.database(db).field_deadlines.first_ms(self.wall_offset_ms);
         first_ms.is_some_and(|ms| ms <= self.time_ms)
     }
 
@@ -116,7 +117,7 @@ impl Store {
             return 0;
         };
         let (mut names, mut bytes) = (Vec::new(), 0);
-        for [name, _] in Unexpired::new(hash, self.time_ms, self.behind_ms).expired() {
+        for [name, _] in Unexpired::new(hash, self.time_ms, self.wall_offset_ms).expired() {
             if names.len() == count_max || bytes > NAMES_BYTES_MAX {
                 break;
             }

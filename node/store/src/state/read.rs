@@ -33,8 +33,8 @@ impl<'a> View<'a> {
     }
 
     /// Wall time minus log time.
-    pub(crate) fn behind_ms(self) -> i64 {
-        self.store.behind_ms
+    pub(crate) fn wall_offset_ms(self) -> i64 {
+        self.store.wall_offset_ms
     }
 
     /// Charges `steps` units of work to the request's budget. Call this, with one step per element,
@@ -70,7 +70,7 @@ impl<'a> View<'a> {
     }
 
     fn is_live(self, record: &Record) -> bool {
-        !record.has_expired(self.store.time_ms, self.behind_ms())
+        !record.has_expired(self.store.time_ms, self.wall_offset_ms())
     }
 
     /// Returns a key's record, or `None` if the key does not exist or has expired by log time.
@@ -80,7 +80,7 @@ impl<'a> View<'a> {
         self.spend(2 + key.len() / STEP_BYTES)?;
         let record = self.store.keyspace.find(self.execution.db.get(), key);
         let live = record.filter(|record| self.is_live(record));
-        let is_past = |record: &Record| record.has_expired(self.now_ms(), self.behind_ms());
+        let is_past = |record: &Record| record.has_expired(self.now_ms(), self.wall_offset_ms());
         if rule!(ReadWaitsForTimeMark, live.is_some_and(is_past)) {
             return Err(Stop::PastDeadline);
         }
@@ -107,7 +107,7 @@ impl<'a> View<'a> {
     /// the leader's clock but not yet by log time.
     pub(crate) fn has_passed(self, expires: ExpiresAt) -> Outcome<bool> {
         let has_passed = self.store.has_expired(expires);
-        if !has_passed && expires.has_passed(self.now_ms(), self.behind_ms()) {
+        if !has_passed && expires.has_passed(self.now_ms(), self.wall_offset_ms()) {
             return Err(Stop::PastDeadline);
         }
         Ok(has_passed)
@@ -126,8 +126,8 @@ impl<'a> View<'a> {
             return Ok(hash.into());
         }
         self.spend(TREE_STEPS)?;
-        let fields = Unexpired::new(hash, self.store.time_ms, self.behind_ms());
-        if Unexpired::new(hash, self.now_ms(), self.behind_ms()).len() < fields.len() {
+        let fields = Unexpired::new(hash, self.store.time_ms, self.wall_offset_ms());
+        if Unexpired::new(hash, self.now_ms(), self.wall_offset_ms()).len() < fields.len() {
             return Err(Stop::PastDeadline);
         }
         Ok(fields)
@@ -180,11 +180,11 @@ impl<'a> View<'a> {
         // A hash disappears when its last field expires, but the index has only each hash's
         // earliest field deadline. Conservatively treat any expired field as a possibly expired
         // key.
-        let field_ms = self.database().field_deadlines.first_ms(self.behind_ms());
+        let field_ms = self.database().field_deadlines.first_ms(self.wall_offset_ms());
         if self.now_ms() > self.store.time_ms && field_ms.is_some_and(|ms| ms <= self.now_ms()) {
             return Err(Stop::PastDeadline);
         }
-        let next_ms = self.database().deadlines.next_ms(self.store.time_ms, self.behind_ms());
+        let next_ms = self.database().deadlines.next_ms(self.store.time_ms, self.wall_offset_ms());
         if next_ms.is_some_and(|ms| ms <= self.now_ms()) { Err(Stop::PastDeadline) } else { Ok(()) }
     }
 }

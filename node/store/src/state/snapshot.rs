@@ -44,7 +44,7 @@ const SESSIONS: u8 = 19;
 pub struct SnapshotHead {
     pub time_ms: u64,
     /// Wall time minus log time when the snapshot was taken.
-    pub behind_ms: i64,
+    pub wall_offset_ms: i64,
     /// The secret used to hash keys.
     secret: u64,
     /// The number of keys, excluding the hidden databases.
@@ -56,7 +56,7 @@ impl Store {
     pub fn snapshot_head(&self) -> SnapshotHead {
         SnapshotHead {
             time_ms: self.time_ms,
-            behind_ms: self.behind_ms,
+            wall_offset_ms: self.wall_offset_ms,
             secret: self.keyspace.secret.0,
             records: self.len() as u64,
             state_hash: self.state_hash(),
@@ -159,8 +159,8 @@ impl Loader {
     /// Creates a loader for a snapshot with this header. `version` is the store version from the
     /// snapshot's configuration.
     pub fn new(head: SnapshotHead, version: u32) -> Loader {
-        let SnapshotHead { time_ms, behind_ms, .. } = head;
-        let mut store = Store { time_ms, behind_ms, ..Store::new() };
+        let SnapshotHead { time_ms, wall_offset_ms, .. } = head;
+        let mut store = Store { time_ms, wall_offset_ms, ..Store::new() };
         store.set_version(version);
         store.keyspace.secret = Secret(head.secret);
         Loader { head, store, db: None, incomplete: None, record_count: 0, verify_only: false }

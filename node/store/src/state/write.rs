@@ -163,12 +163,13 @@ impl<'a> Db<'a> {
         change: impl FnOnce(&mut Editor<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         if self.store.has_expired_fields(self.number()) {
-            let Store { time_ms, behind_ms, .. } = *self.store;
+            let Store { time_ms, wall_offset_ms, .. } = *self.store;
             let mut count = 0;
             self.edit_silently(key, Kind::Hash, |hash| {
                 for name in names {
                     let field = hash.view().field(name);
-                    if field.is_some_and(|field| field.expires.has_passed(time_ms, behind_ms)) {
+                    if field.is_some_and(|field| field.expires.has_passed(time_ms, wall_offset_ms))
+                    {
                         hash.remove(name)?;
                         count += 1;
                     }

@@ -116,7 +116,7 @@ impl Node {
         self.applying = self.store.begin_entry(EntryMetadata {
             slot,
             stamp_ms: self.applying.time_ms,
-            behind_ms: self.store.behind_ms(),
+            wall_offset_ms: self.store.wall_offset_ms(),
             seed: slot.wrapping_mul(0x9e37_79b9_7f4a_7c15),
             limits: self.limits,
         });

@@ -91,12 +91,14 @@ fn parse_deadline(
     form: TimeFormat,
     view: Option<View<'_>>,
 ) -> Outcome<ExpiresAt> {
-    let (now_ms, behind_ms) = view.map_or((0, 0), |view| (view.now_ms(), view.behind_ms()));
+    let (now_ms, wall_offset_ms) =
+        view.map_or((0, 0), |view| (view.now_ms(), view.wall_offset_ms()));
     let time = args.integer()?;
     if time < 0 {
         return Err(error("ERR invalid expire time, must be >= 0"));
     }
-    let expires = form.deadline(time, now_ms).filter(|it| it.unix_ms(behind_ms) <= DEADLINE_MS_MAX);
+    let expires =
+        form.deadline(time, now_ms).filter(|it| it.unix_ms(wall_offset_ms) <= DEADLINE_MS_MAX);
     expires.ok_or_else(|| invalid_time_error(args.command_name()))
 }
 
@@ -181,13 +183,13 @@ fn hexpire(
     let condition = Condition::ALL.into_iter().find(|condition| args.flag(condition.name()));
     let names =
         parse_field_names(args, db.view(), "ERR Parameter `numFields` should be greater than 0")?;
-    let (action, behind_ms) = (Action::for_deadline(&db, expires), db.view().behind_ms());
+    let (action, wall_offset_ms) = (Action::for_deadline(&db, expires), db.view().wall_offset_ms());
     reply.array(names.len());
     change_fields(&mut db, key, names, action, |field| {
         let field_reply = match field {
             None => NO_FIELD,
             Some(old)
-                if condition.is_some_and(|it| !it.is_met(old.expires, expires, behind_ms)) =>
+                if condition.is_some_and(|it| !it.is_met(old.expires, expires, wall_offset_ms)) =>
             {
                 UNCHANGED
             }

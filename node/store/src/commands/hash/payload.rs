@@ -28,7 +28,7 @@ pub(in crate::commands) fn dump(
     out: &mut Writer<'_>,
 ) -> Outcome {
     view.spend(hash.len())?;
-    let unix_times_ms = || hash.deadlines().map(|expires| expires.unix_ms(view.behind_ms()));
+    let unix_times_ms = || hash.deadlines().map(|expires| expires.unix_ms(view.wall_offset_ms()));
     let earliest_ms = unix_times_ms().min().unwrap_or(0);
     out.bytes(&earliest_ms.to_le_bytes())?;
     out.count(hash.len());

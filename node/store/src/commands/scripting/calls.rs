@@ -212,7 +212,8 @@ impl<'a> Calls<'a> {
             ("wait", _) => reply.integer(0),
             ("waitaof", _) => Reply::Array(vec![Reply::Integer(0); 2]).write(reply),
             ("time", _) => {
-                let ms = self.outer.now_ms.saturating_add_signed(self.target.store().behind_ms());
+                let ms =
+                    self.outer.now_ms.saturating_add_signed(self.target.store().wall_offset_ms());
                 let parts = [(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()];
                 Reply::Array(Reply::bulks(parts)).write(reply);
             }

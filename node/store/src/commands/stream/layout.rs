@@ -116,7 +116,7 @@ pub(super) struct Pending {
 #[derive(Clone, Copy)]
 pub(super) struct Clock {
     pub(super) now_ms: i64,
-    behind_ms: i64,
+    wall_offset_ms: i64,
 }
 
 /// A read-only view of a stream. A missing key has no elements.
@@ -192,11 +192,14 @@ impl Consumer {
 
 impl Clock {
     pub(super) fn of(view: View<'_>) -> Clock {
-        Clock { now_ms: view.now_ms().try_into().unwrap_or(i64::MAX), behind_ms: view.behind_ms() }
+        Clock {
+            now_ms: view.now_ms().try_into().unwrap_or(i64::MAX),
+            wall_offset_ms: view.wall_offset_ms(),
+        }
     }
 
     pub(super) fn unix_ms(self, log_ms: i64) -> i64 {
-        log_ms.saturating_add(self.behind_ms)
+        log_ms.saturating_add(self.wall_offset_ms)
     }
 
     pub(super) fn wall_now_ms(self) -> i64 {

@@ -303,6 +303,6 @@ impl Builder<'_, '_> {
 
     /// Reads a wall-clock time and converts it to log time.
     fn read_time(&self, input: &mut Reader<'_>) -> Outcome<i64> {
-        Ok(i64::from_le_bytes(input.bytes()?).saturating_sub(self.db.view().behind_ms()))
+        Ok(i64::from_le_bytes(input.bytes()?).saturating_sub(self.db.view().wall_offset_ms()))
     }
 }

@@ -58,7 +58,7 @@ type Model = BTreeMap<String, (i64, ExpiresAt)>;
 
 fn write_to_both(store: &mut Store, model: &mut Model, name: String, random: &mut SmallRng) {
     let ms = random.random_range(1..60);
-    let unix_ms = (store.time_ms + ms).saturating_add_signed(store.behind_ms);
+    let unix_ms = (store.time_ms + ms).saturating_add_signed(store.wall_offset_ms);
     let (option, expires) = match random.random() {
         true => (format!("PX {ms}"), ExpiresAt::at_log_ms(store.time_ms + ms)),
         false => (format!("PXAT {unix_ms}"), ExpiresAt::at_unix_ms(unix_ms)),
@@ -110,7 +110,7 @@ fn check_reads(store: &Store, model: &Model, name: &str) {
     let moment_ms = match field {
         None => -2,
         Some((_, ExpiresAt::NEVER)) => -1,
-        Some((_, expires)) => expires.unix_ms(store.behind_ms) as i64,
+        Some((_, expires)) => expires.unix_ms(store.wall_offset_ms) as i64,
     };
     let line = format!("HPEXPIRETIME h FIELDS 1 {name}");
     assert_eq!(query(store, &line), [moment_ms.to_string()]);
