@@ -122,7 +122,7 @@ fn inventory_header(lab: &Lab) -> String {
          # Clients need no password, because only this machine can reach these hosts. To test with\n\
          # passwords, write clients = \"auth\" and run `paxosctl user add app`.\n\
          [security]\npeers = \"tls\"\nclients = \"open\"\n\
-         # The address of this machine: Prometheus on it may read the pages of the nodes.\n\
+         # The address of this machine: Prometheus on it may scrape the nodes.\n\
          scrape_from = [\"10.231.{index}.1/32\"]\n",
         name = lab.name,
         index = lab.index

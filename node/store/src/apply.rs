@@ -154,7 +154,7 @@ impl Store {
     pub fn begin_entry(&mut self, entry: EntryMetadata) -> Applying {
         let EntryMetadata { slot, stamp_ms, wall_offset_ms, seed, limits } = entry;
         let applying = Applying { slot, time_ms: stamp_ms.max(self.time_ms()), seed };
-        self.set_behind_ms(wall_offset_ms);
+        self.set_wall_offset_ms(wall_offset_ms);
         self.set_limits(limits);
         self.mark_time(applying);
         applying

@@ -295,7 +295,7 @@ impl Store {
     /// Sets the clock offset (wall time minus log time). A decrease is ignored while expired keys
     /// are still in memory, because it could make them unexpired again. Every entry carries the
     /// offset, so a later entry eventually applies the decrease.
-    pub fn set_behind_ms(&mut self, wall_offset_ms: i64) {
+    pub fn set_wall_offset_ms(&mut self, wall_offset_ms: i64) {
         if wall_offset_ms >= self.wall_offset_ms
             || !rule!(ExpiredKeyNeverReturns, self.has_expired_keys())
         {

@@ -440,7 +440,7 @@ pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
     }
     store.mark_time(at(2, 6_000));
     for slot in 3..10 {
-        store.set_behind_ms(-4_000);
+        store.set_wall_offset_ms(-4_000);
         store.mark_time(at(slot, 6_000 + 10 * slot));
         let keys = store.read(Reading { clock_ms: 6_000, seed: 1 }, &[b"KEYS", b"*"]);
         let keys =

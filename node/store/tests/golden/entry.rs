@@ -186,7 +186,7 @@ impl Node {
                 self.applying.time_ms += number::<u64>(ms);
                 self.begin_entry();
             }
-            (b"@behind", [ms]) => self.store.set_behind_ms(number(ms)),
+            (b"@behind", [ms]) => self.store.set_wall_offset_ms(number(ms)),
             (b"@limits", [data, value, steps, working]) => {
                 self.limits = Limits {
                     data_bytes_max: number(data),

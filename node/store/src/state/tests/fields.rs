@@ -136,7 +136,7 @@ fn hash_matches_a_model_while_both_clocks_change() {
             let name = format!("{:0width$}", random.random_range(0..name_count));
             match random.random_range(0..24) {
                 0 | 1 => store.time_ms += random.random_range(1..40),
-                2 => store.set_behind_ms(random.random_range(-30..30)),
+                2 => store.set_wall_offset_ms(random.random_range(-30..30)),
                 3 => store.remove_expired(random.random_range(0..4)),
                 4 => {
                     check_state_hash(&store);
