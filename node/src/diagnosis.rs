@@ -112,7 +112,7 @@ fn check_permissions(config: &NodeConfig) -> Result<()> {
 /// Fails if `path` exists and this account is denied the `needed` access.
 fn check_access(path: &Path, needed: Access) -> Result<()> {
     match access(path, needed).map_err(io::Error::from) {
-        Err(error) if reason_of_io_error(&error).is_some() => {
+        Err(error) if classify_io_error(&error).is_some() => {
             Err(error).with_context(|| format!("cannot use {}", path.display()))
         }
         _ => Ok(()),
@@ -132,7 +132,7 @@ pub fn classify(error: &anyhow::Error) -> StartError {
 fn reason_of(error: &anyhow::Error) -> Reason {
     // OS errors take precedence: a failure to open a file says nothing about its contents.
     let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref());
-    if let Some(reason) = io_errors.find_map(reason_of_io_error) {
+    if let Some(reason) = io_errors.find_map(classify_io_error) {
         return reason;
     }
     if let Some(data_dir_error) = error.downcast_ref::<DataDirError>() {
@@ -141,7 +141,7 @@ fn reason_of(error: &anyhow::Error) -> Reason {
     error.chain().find_map(reason_of_cause).unwrap_or(Reason::Other)
 }
 
-fn reason_of_io_error(error: &io::Error) -> Option<Reason> {
+fn classify_io_error(error: &io::Error) -> Option<Reason> {
     match error.kind() {
         ErrorKind::PermissionDenied => Some(Reason::Permissions),
         ErrorKind::ReadOnlyFilesystem => Some(Reason::ReadOnly),

@@ -359,8 +359,8 @@ pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option
         snapshot::store_versions_on_disk(&RealDisk::open_to_read(&dir)?.owned_by(owner))?;
     if versions.is_empty() {
         let first = configuration(&initial_members(config, config_path, owner)?.members);
-        // Report at least the oldest supported version: a new member of an old cluster waits for a
-        // snapshot, and never needs the initial version.
+        // Clamp to the oldest supported version. A new member of an old cluster starts from a
+        // snapshot, so it need not support the version that the cluster was created with.
         versions.push(first.store_version.max(store_versions().oldest));
     }
     versions.sort_unstable();

@@ -7,7 +7,7 @@ use crate::crash::DataRejection;
 use crate::start_error::{Reason, StartError};
 
 /// A distinctive phrase from each message, and the reason it indicates. The first match wins.
-const PHRASES: [(&str, Reason); 11] = [
+const PHRASES: [(&str, Reason); 12] = [
     ("is fenced, because", Reason::Fenced),
     ("computes other data from the log", Reason::ReplayMismatch),
     ("differs from the data of the other members", Reason::Diverged),
@@ -18,6 +18,8 @@ const PHRASES: [(&str, Reason); 11] = [
     ("was written by a newer release", Reason::UnsupportedFormat),
     ("but this release reads only version", Reason::UnsupportedFormat),
     (" is damaged: ", Reason::Corrupt),
+    // The wording of newer nodes, for the case that their `diagnose` fails.
+    (" is corrupt: ", Reason::Corrupt),
     ("cannot load the list of members in", Reason::Corrupt),
 ];
 
@@ -69,5 +71,11 @@ mod tests {
         for (output, reason) in recorded {
             assert_eq!(reason_in(output), reason, "{output}");
         }
+    }
+
+    #[test]
+    fn corruption_is_also_recognized_in_the_wording_of_newer_nodes() {
+        let output = "/d/identity is corrupt: its checksum does not match";
+        assert_eq!(reason_in(output), Reason::Corrupt);
     }
 }

@@ -151,7 +151,7 @@ async fn diagnose_blocked_ports(error: Error, target: &Target) -> Error {
         return error;
     }
     Error { kind: Kind::Unknown, ..error }
-        .because("this machine cannot reach any client port, so the cluster may still be healthy")
+        .because("no client port is reachable from here, but the cluster may still be healthy")
         .and_hint("`paxosctl check` shows whether a firewall blocks the client ports. This command connects \
              directly, never through ssh or a jump host")
 }

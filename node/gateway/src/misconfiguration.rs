@@ -42,8 +42,8 @@ pub(crate) fn hint_for_error(error: &io::Error) -> Option<&'static str> {
 pub(crate) fn hint_for_condition(condition: &Condition) -> Option<&'static str> {
     match condition {
         Condition::Rejects(_) => Some(
-            "use the client port of a node, not its other ports, a Redis server or a gateway; if \
-             the cluster uses TLS, add --ca FILE or --tls",
+            "use a node's client port (not its other ports, and not a Redis server or another \
+             gateway); if the cluster uses TLS, add --ca FILE or --tls",
         ),
         Condition::OtherCluster { .. } => Some(
             "pass only nodes of one cluster, and run a separate gateway for each cluster; after a \

@@ -10,7 +10,8 @@ pub(crate) fn start(
     name: &str,
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    // The rules that tests break on purpose are thread-local, so propagate them to the new thread.
+    // Tests can disable safety rules to inject bugs. That setting is thread-local, so copy it to
+    // the new thread.
     #[cfg(debug_assertions)]
     let work = {
         let (paxos_rules, node_rules) = (paxos::broken_rules(), crate::broken_rules());

@@ -57,8 +57,8 @@ pub enum SnapshotError {
 pub struct Found {
     /// The state from the newest readable snapshot. `None` if there is none.
     pub newest: Option<RestoredState>,
-    /// The newest readable file and all older ones, each as the first slot that it does not cover
-    /// and its size in bytes.
+    /// `(first slot after the snapshot, size in bytes)` for the newest readable file and all older
+    /// ones.
     pub files: Vec<(Slot, u64)>,
     /// The files newer than the loaded snapshot, newest first, each with the reason why it cannot
     /// be read.
@@ -132,8 +132,8 @@ pub(super) fn store_version_of(disk: &dyn Disk, below: Slot) -> Option<u32> {
     Some(configuration.store_version)
 }
 
-/// Lists the complete snapshot files, oldest first, each as the first slot that it does not cover
-/// and its size in bytes. Removes unfinished files.
+/// Lists the complete snapshot files, oldest first, as `(first slot after the snapshot, size in
+/// bytes)`. Removes unfinished files.
 fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {
     let fail = |doing, name: &str| {
         let path = disk.path(name);

@@ -183,7 +183,7 @@ impl Snapshots {
         match incoming.stage {
             Stage::Opening => {
                 let (peer, FileId { below, bytes, .. }) = (incoming.from, file);
-                tracing::info!(%peer, %below, bytes, received_bytes, "fetching a snapshot");
+                tracing::info!(%peer, %below, bytes, have = received_bytes, "fetching a snapshot");
             }
             Stage::Writing => {}
             // This result belongs to an earlier transfer of the same file.

@@ -57,7 +57,7 @@ pub fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
 }
 
 /// Explains why the replies to these operations cannot all be correct. `operations` comes from
-/// [`workload::check::explain_contradiction`].
+/// [`workload::check::contradiction`].
 fn explain_contradiction(operations: &[Operation]) -> Problem {
     let mut keys: Vec<String> =
         operations.iter().flat_map(Operation::steps).map(|(key, _)| text(key)).collect();

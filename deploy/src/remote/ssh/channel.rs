@@ -189,7 +189,7 @@ impl Channel {
         if let Frame::Data { bytes, .. } = frame {
             if !(1..=PIECE_BYTES).contains(&bytes) {
                 return Err(io::Error::other(format!(
-                    "the host announced a frame of {bytes} bytes"
+                    "the host announced a frame of {bytes} bytes, but 1 to {PIECE_BYTES} are allowed"
                 )));
             }
             data.resize(bytes, 0);

@@ -5,10 +5,10 @@ use crate::vm::{Lua, Native, Value};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("find", find),
-    ("match", with_pattern),
-    ("gmatch", with_pattern),
-    ("gfind", with_pattern),
-    ("gsub", with_pattern),
+    ("match", call_with_pattern_limits),
+    ("gmatch", call_with_pattern_limits),
+    ("gfind", call_with_pattern_limits),
+    ("gsub", call_with_pattern_limits),
     ("format", format),
 ];
 
@@ -18,10 +18,12 @@ const PATTERN_DEPTH_MAX: usize = 500;
 
 /// `string.find(text, pattern [, start [, is_plain]])`
 fn find(lua: Lua) -> usize {
-    if lua.argument(4).is_true() { lua.call_original() } else { with_pattern(lua) }
+    if lua.argument(4).is_true() { lua.call_original() } else { call_with_pattern_limits(lua) }
 }
 
-fn with_pattern(lua: Lua) -> usize {
+/// Calls the original string function, after charging the pattern's length to the script's budget
+/// and rejecting patterns that could recurse too deeply. Returns the number of results.
+fn call_with_pattern_limits(lua: Lua) -> usize {
     if let Value::Text(pattern) = lua.argument(2) {
         lua.spend(pattern.bytes().len());
         let nesting = pattern

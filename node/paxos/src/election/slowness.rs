@@ -53,9 +53,8 @@ pub(crate) struct Slowness {
     /// The mean time that a quorum took to reply to this node in the last second. `None` if no
     /// quorum replied.
     pub(crate) last_us: Option<u64>,
-    /// The longer of the quorum round-trip times in the last two seconds. This is the value
-    /// reported to peers. It covers two seconds because their one-second measurement intervals are
-    /// not aligned with this node's.
+    /// The quorum round-trip time reported to peers: the maximum over the last two one-second
+    /// intervals. It covers two because the peers' intervals are not aligned with this node's.
     recent_us: Option<u64>,
     /// The baseline for detecting a slowdown: the lowest `recent_us` since this process started or
     /// was last asked to become leader.
