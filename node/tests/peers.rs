@@ -3,10 +3,10 @@
 //! parallel.
 
 mod cloned_nodes;
-mod denials;
 mod exchange;
 pub(crate) mod fencing;
 mod loss;
+mod rejections;
 mod restarts;
 mod unauthenticated;
 mod versions;

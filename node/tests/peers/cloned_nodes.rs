@@ -1,7 +1,7 @@
 //! Tests a member that is running twice at one address. n2 reaches the first machine, n3 reaches
 //! the second, and n2 and n3 reach each other.
 
-use super::denials::copy_of;
+use super::rejections::copy_of;
 use super::*;
 
 /// Returns a configuration in which the member `moved` has the address `at`.

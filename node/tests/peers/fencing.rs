@@ -3,7 +3,7 @@
 use node::peers::Fence;
 use node::wire::PeerDisk;
 
-use super::denials::copy_of;
+use super::rejections::copy_of;
 use super::*;
 
 /// Returns the fencing state of n1 in a five-node cluster. n1 waits for its peers' verdicts until

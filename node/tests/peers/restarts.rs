@@ -1,7 +1,7 @@
 //! Tests that a node persists what it knows about its peers' disks in its journal, and uses it
 //! after a restart.
 
-use super::denials::copy_of;
+use super::rejections::copy_of;
 use super::*;
 
 /// PITFALLS 10: a stale copy of a node's data is restored, and all other nodes are restarted. They

@@ -10,7 +10,7 @@
 //! After the last fault, a run ends as follows:
 //! 1. Call [`Record::end`]. The actors stop sending new requests, but blocked clients and
 //!    subscribers stay connected.
-//! 2. Read all queues ([`Record::reads`]) and run the checker. Repeat while it reports
+//! 2. Read all queues ([`Record::queue_read_commands`]) and run the checker. Repeat while it reports
 //!    [`Finding::Overdue`], up to a time limit.
 //! 3. Run [`Record::last_producer`], which sends something to every blocked client and subscriber.
 //!    Repeat step 2.
