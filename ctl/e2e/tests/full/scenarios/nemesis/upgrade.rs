@@ -139,7 +139,11 @@ impl Upgrade<'_> {
         cluster.start_nodes("up -n n2");
         cluster.send_snapshot_to("n3");
         self.check("a newer node sent a snapshot to an older one", &["n1", "n2"]);
-        self.lead("n3");
+        // On average, only one or two blocked clients per route outlive a leader change. The test
+        // needs at least one, so it transfers the leadership many times. The last leader is n3.
+        for node in NODES.repeat(4) {
+            self.lead(node);
+        }
         self.check("an older node leads two newer ones", &["n1", "n2"]);
         cluster.start_nodes("up");
         self.check("upgraded", &NODES);
