@@ -213,8 +213,9 @@ pub fn stop(
         preconditions::ensure_one_cluster(&all, facts)?;
         preconditions::ensure_same_cluster_name(inventory, facts)?;
         preconditions::ensure_data_is_not_elsewhere(&all, facts).map_err(|error| {
-            Error { headline: "cannot remove all data".to_owned(), ..error }
-                .hint("restore the previous data_dir in the inventory, then run the command again")
+            Error { headline: "cannot remove all data".to_owned(), ..error }.hint(
+                "revert to the previous data_dir in the inventory, then run the command again",
+            )
         })?;
         if membership::has_started(facts) {
             preconditions::ensure_data_matches_ids(&all, facts)?;

@@ -166,13 +166,13 @@ impl StartFailure {
                 ". If the host is a clone, see {GUIDE}"
             ),
             StartFailure::DataDirChanged { .. } => message!(
-                "restore the previous data_dir in the inventory. To move the data instead, run ",
+                "revert to the previous data_dir in the inventory. To move the data instead, run ",
                 Verb::Up.on(name),
                 " to see the steps"
             ),
             StartFailure::NotMounted { .. } => message!("mount the volume", then_start(), if_gone),
             StartFailure::OtherVolume { .. } => message!(
-                "restore the previous mounts and symbolic links, or move the data to {dir}",
+                "revert to the previous mounts and symbolic links, or move the data to {dir}",
                 then_start(),
                 if_gone
             ),
@@ -302,7 +302,7 @@ fn repair_for(reason: Reason, host: &Host, facts: &Facts) -> Message {
             " identifies the process"
         ),
         Reason::AddressUnavailable => message!(
-            "restore the host's address",
+            "give the host its address back",
             then_start,
             ". If the address has changed, update the inventory and run ",
             Command::from(Verb::Up)

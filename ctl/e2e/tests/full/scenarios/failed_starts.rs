@@ -158,10 +158,8 @@ fn check_cell(case: &Case, victims: &[&str]) {
     }
     match case.repair {
         Repair::Lossless(by_hand) => {
-            let status = status
-                .never_prints("recover")
-                .never_prints("rebuild")
-                .never_prints("restore --set-aside");
+            let status =
+                status.never_prints("recover").never_prints("rebuild").never_prints("restore ");
             cluster.follow_lossless_advice(&status, case, by_hand, victims);
         }
         Repair::MoveBack(by_hand) => {

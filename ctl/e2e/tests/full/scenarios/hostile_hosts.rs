@@ -100,7 +100,7 @@ fn host_cannot_suppress_a_warning_about_another_host() {
         Some(site.ctl(inventory, &["status"]))
             .filter(|output| output.stdout.contains("`rollback` started"))
     });
-    output.prints("on n1 was modified");
+    output.prints("the node binary on n1 was modified");
 
     let mut page = node_status(&site, "n2");
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
@@ -406,7 +406,7 @@ fn modified_binary_is_replaced(site: &Site) {
     assert!(status_warns());
     site.ctl(inventory, &["status", "-o", "wide"]).prints(&format!("{changed} (binary changed)"));
     site.ctl(inventory, &["status", "-o", "wide-json"]).prints(r#""changed":"program""#);
-    site.ctl(inventory, &["member", "lead"]).prints("on n1 was modified");
+    site.ctl(inventory, &["member", "lead"]).prints("the node binary on n1 was modified");
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
         .prints(&format!("replace release {changed} with"));
