@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::Alertmanager;
-use crate::format::parse_sanitized;
+use crate::format::{duration, parse_sanitized, pluralize, sanitize_word, summarize_names};
 use crate::receivers::Receivers;
 
 /// The name of the Prometheus component, which is a monitor's only required component.
@@ -75,7 +75,7 @@ pub struct ScrapeTarget {
 
 /// The contents of `access.toml`: how to reach the cluster. A running gateway or monitor picks up
 /// changes to this file. Contains no secrets.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Access {
     /// A digest of the other fields.
@@ -141,6 +141,52 @@ pub struct Sibling {
     pub pid: u32,
     pub release: String,
     pub client_count: usize,
+    /// Time since the process started. `None` if the reporting gateway runs release 0.3.
+    pub age_seconds: Option<u64>,
+    /// A few of its clients. Empty if either process runs release 0.3.
+    pub clients: Vec<Client>,
+}
+
+/// A connection to a gateway.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Client {
+    /// `None` for a client of the Unix socket.
+    pub address: Option<SocketAddr>,
+    /// The name from `CLIENT SETNAME`. Empty if there is none.
+    pub name: String,
+}
+
+impl Sibling {
+    /// Describes the process in one line, such as `process 812 (release 0123456789ab, 2d3h old) has
+    /// 2 clients: worker at 127.0.0.1:40112, 127.0.0.1:40118`.
+    pub fn describe(&self) -> String {
+        let (pid, release) = (self.pid, sanitize_word(&self.release));
+        let age = match self.age_seconds {
+            Some(seconds) => format!(", {} old", duration(seconds.saturating_mul(1_000))),
+            None => String::new(),
+        };
+        let process = format!("process {pid} (release {release:.30}{age})");
+        let count = pluralize(self.client_count, "client");
+        if self.state == SiblingState::Unresponsive {
+            format!("{process} is not responding")
+        } else if self.clients.is_empty() {
+            format!("{process} has {count}")
+        } else {
+            let sample = self.clients.iter().map(Client::describe);
+            format!("{process} has {count}: {}", summarize_names(sample, self.client_count))
+        }
+    }
+}
+
+impl Client {
+    fn describe(&self) -> String {
+        let address = self.address.map_or("the Unix socket".to_owned(), |it| it.to_string());
+        match self.name.as_str() {
+            "" => address,
+            name => format!("{:.24} at {address}", sanitize_word(name)),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -203,8 +249,41 @@ impl Status {
         self.missing_components.iter().any(|name| name == PROMETHEUS)
     }
 
+    /// Returns the gateway's old processes that have not exited yet, oldest first.
+    pub fn draining(&self) -> Vec<&Sibling> {
+        let is_old = |it: &&Sibling| it.state != SiblingState::Accepting;
+        let mut draining = Vec::from_iter(self.siblings.iter().filter(is_old));
+        draining.sort_by_key(|it| std::cmp::Reverse(it.age_seconds));
+        draining
+    }
+
     /// Parses and sanitizes the `/status` response of a host, which may be compromised.
     pub fn parse(json: &str) -> Option<Status> {
         parse_sanitized(json).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn draining_processes_are_described_oldest_first() {
+        let json = r#"{"siblings":[
+            {"state":"retired","pid":1,"release":"aaa","client_count":1},
+            {"state":"accepting","pid":2},
+            {"state":"silent","pid":3,"release":"ccc","age_seconds":90},
+            {"state":"retired","pid":4,"release":"ddd","client_count":5,"age_seconds":7200,
+             "clients":[{"address":"127.0.0.1:9","name":"`rm -r`"},{}]}]}"#;
+        let status = Status::parse(json).unwrap();
+        assert_eq!(
+            Vec::from_iter(status.draining().into_iter().map(Sibling::describe)),
+            [
+                "process 4 (release ddd, 2h0m old) has 5 clients: _rm_-r_ at 127.0.0.1:9, the Unix \
+                 socket and 3 more",
+                "process 3 (release ccc, 1m30s old) is not responding",
+                "process 1 (release aaa) has 1 client",
+            ]
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! The metrics and health state that the event loop publishes to other threads.
 
+use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,9 @@ use monitoring::metrics::gateway as table;
 
 /// The `reason` label value for a client that was rejected because of the open file limit.
 pub(crate) const TOO_MANY: &str = "too_many_clients";
+
+const CLIENT_SAMPLE_MAX: usize = 3;
+const NAME_BYTES_MAX: usize = 64;
 
 pub(crate) struct Metrics {
     exposition: Exposition,
@@ -21,6 +25,8 @@ pub struct Health {
     /// `Err` holds the reason why the gateway cannot serve.
     pub readiness: Result<(), &'static str>,
     pub client_count: usize,
+    /// The addresses and names of a few clients.
+    pub client_sample: Vec<(Option<SocketAddr>, String)>,
     /// The addresses of the serving nodes. New clients go to the first one.
     pub nodes: Vec<String>,
     /// The node addresses that clients avoid because of packet loss.
@@ -49,6 +55,7 @@ impl Metrics {
             published_at: Instant::now(),
             readiness: Err("the gateway is starting"),
             client_count: 0,
+            client_sample: Vec::new(),
             nodes: Vec::new(),
             lossy_nodes: Vec::new(),
         };
@@ -73,10 +80,14 @@ impl Metrics {
             let counter = self.exposition.counter(&metric);
             counter.inc_by(count - counter.get());
         }
+        let sample = gateway.clients().take(CLIENT_SAMPLE_MAX).map(|(address, name)| {
+            (address, String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]).into_owned())
+        });
         let health = Health {
             published_at: Instant::now(),
             readiness,
             client_count: stats.client_count,
+            client_sample: sample.collect(),
             nodes,
             lossy_nodes: gateway.lossy_nodes().map(str::to_owned).collect(),
         };

@@ -31,7 +31,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use api::service::{Access, GatewaySettings, Settings, Sibling, SiblingState, Status};
+use api::service::{Access, Client, GatewaySettings, Settings, Sibling, SiblingState, Status};
 use gateway::{Endpoints, Options, Running, StartError, Update};
 use monitoring::http::server::HttpResponse;
 use tokio::sync::watch;
@@ -133,8 +133,11 @@ impl GatewayService {
         if predecessor.is_none() {
             running.accept_clients();
         }
-        let (offer, offer_receiver) =
-            watch::channel(Offer { status: Status::default(), ports: Some(ports) });
+        let (offer, offer_receiver) = watch::channel(Offer {
+            status: Status::default(),
+            clients: Vec::new(),
+            ports: Some(ports),
+        });
         let endpoints = running.endpoints();
         // Treat a failure as a warning, because a gateway must be able to start on a full disk.
         if let Err(error) = dir.serve(offer_receiver, move || endpoints("/metrics").body).await {
@@ -191,6 +194,8 @@ impl GatewayService {
             pid: *pid,
             release: report.status.release.clone(),
             client_count: report.status.client_count,
+            age_seconds: self.dir.age_of(*pid).map(|age| age.as_secs()),
+            clients: report.clients.clone(),
         };
         self.siblings.iter().map(describe).collect()
     }
@@ -251,7 +256,11 @@ impl Service for GatewayService {
     }
 
     fn publish(&self, status: Status) {
-        self.offer.send_modify(|offer| offer.status = status);
+        let sample = self.running.health().client_sample.into_iter();
+        self.offer.send_modify(|offer| {
+            offer.status = status;
+            offer.clients = sample.map(|(address, name)| Client { address, name }).collect();
+        });
     }
 
     fn drain(&mut self) {

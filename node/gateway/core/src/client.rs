@@ -4,6 +4,8 @@
 mod sending;
 mod sharing;
 
+use std::net::SocketAddr;
+
 use resp::gateway::{ChunkId, FURTHER_COUNT_MAX, Frame};
 use rules::{required, rule};
 
@@ -112,6 +114,10 @@ impl Client {
             abandonment: AbandonmentDetector::default(),
             protocol_error: Vec::new(),
         }
+    }
+
+    pub(crate) fn address_and_name(&self, shared: &Shared) -> (Option<SocketAddr>, &[u8]) {
+        (shared.sockets.address(self.socket), self.state.name())
     }
 
     /// Parses input from the client. Returns the number of bytes of `input` consumed.

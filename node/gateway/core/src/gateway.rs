@@ -295,6 +295,11 @@ impl Gateway {
         self.shared.nodes.lossy_addresses()
     }
 
+    /// Returns the address and the `CLIENT SETNAME` name of each client, in no particular order.
+    pub fn clients(&self) -> impl Iterator<Item = (Option<SocketAddr>, &[u8])> {
+        self.clients.iter().map(|client| client.address_and_name(&self.shared))
+    }
+
     pub fn stats(&self) -> Stats {
         Stats {
             client_count: self.clients.iter().len(),

@@ -267,6 +267,12 @@ impl State {
         self.set(Setting::Name, CommandBuf::of([&b"HELLO"[..], b"2", b"SETNAME", name]));
     }
 
+    /// Returns the client name, which is empty if the client has not set one.
+    pub(crate) fn name(&self) -> &[u8] {
+        let hello = self.settings.get(&Setting::Name);
+        hello.and_then(|it| it.as_command().words_after(3).next()).unwrap_or_default()
+    }
+
     fn note_client(&mut self, command: CommandBuf) {
         let mut args = command.as_command().words_after(1);
         let subcommand = args.keyword().unwrap_or_default();

@@ -15,7 +15,7 @@ use std::os::unix::net;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::service::Status;
+use api::service::{Client, Status};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
@@ -46,6 +46,7 @@ pub(super) struct Ports {
 /// What this process makes available to the other processes of the same gateway.
 pub(super) struct Offer {
     pub(super) status: Status,
+    pub(super) clients: Vec<Client>,
     /// `None` once this process is draining.
     pub(super) ports: Option<Ports>,
 }
@@ -54,6 +55,8 @@ pub(super) struct Offer {
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) status: Status,
+    /// A few of the clients.
+    pub(super) clients: Vec<Client>,
     #[serde(rename = "is_retired")]
     pub(super) is_draining: bool,
     /// Whether the latest request to this process failed, so that the status and metrics are from
@@ -84,6 +87,11 @@ impl DataDir {
 
     pub(super) fn has_own_socket(&self) -> bool {
         self.socket(std::process::id()).exists()
+    }
+
+    /// Returns how long ago a process started. It creates its socket at startup, in every release.
+    pub(super) fn age_of(&self, pid: u32) -> Option<Duration> {
+        fs::metadata(self.socket(pid)).ok()?.modified().ok()?.elapsed().ok()
     }
 
     pub(super) fn remove_socket(&self, pid: u32) {
@@ -174,7 +182,8 @@ async fn handle_request(
 ) -> io::Result<()> {
     let request = stream.read_u8().await?;
     let report = match (request, &*offer.borrow()) {
-        (REQUEST_REPORT, Offer { status, ports }) => Report {
+        (REQUEST_REPORT, Offer { status, clients, ports }) => Report {
+            clients: clients.clone(),
             status: status.clone(),
             is_draining: ports.is_none(),
             is_stale: false,
