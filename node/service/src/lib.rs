@@ -19,7 +19,7 @@ use monitoring::{http, monitor};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 
 use self::gateway_service::{GatewayService, siblings};
-use self::monitor_service::MonitorService;
+use self::monitor_service::{MonitorService, alerting};
 
 /// The file that marks the data directory. The host agent waits for it to appear before starting
 /// the service, because the directory's file system may be mounted late.
@@ -111,15 +111,20 @@ impl Runner {
         Ok(serde_json::to_string(&status)?)
     }
 
-    /// Waits until the running process has loaded the current `access.toml`.
+    /// Waits until the running process has loaded the current `access.toml` and alert secrets.
     pub fn await_reload(&self) -> Result<()> {
         let access = service::read_access(&self.access_file)?;
-        monitor_service::alerting::resolve(&access, &self.access_file)?;
+        let resolved = alerting::resolve(&access, &self.access_file)?;
         let wait = async {
             while self.read_status().await?.revision != access.revision {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            Ok(())
+            match &self.settings.service {
+                Kind::Gateway(_) => Ok(()),
+                Kind::Monitor(own) => {
+                    alerting::await_accepted(&self.settings.data_dir, own, &resolved).await
+                }
+            }
         };
         let timeout_message =
             "the process did not load its new settings; see its log for the reason";

@@ -213,6 +213,9 @@ impl Service for MonitorService {
         self.probe_gateway_hosts(access, &samples);
 
         let mut alerts = self.alerting.poll(access, self.alertmanager.is_ready()).await;
+        if self.alerting.is_outdated() {
+            status.problem.get_or_insert("alertmanager runs without its receivers".to_owned());
+        }
         alerts.heartbeat_problem = self.alerting.send_heartbeat(&alerts, sees_nodes);
         alerts.last_error = self.alertmanager.last_error();
         alerts.critical = Vec::from_iter(samples.critical_alerts);

@@ -32,6 +32,29 @@ pub(crate) fn resolve(access: &Access, access_file: &Path) -> Result<Resolved> {
         .context("the monitor is missing a secret from the `environment` file")
 }
 
+/// Waits until the running monitor has written this configuration, and fails if its Alertmanager
+/// rejects it.
+pub(crate) async fn await_accepted(
+    dir: &Path,
+    own: &MonitorSettings,
+    resolved: &Resolved,
+) -> Result<()> {
+    let path = dir.join(ALERTMANAGER_CONFIG);
+    while !fs::read_to_string(&path).is_ok_and(|text| text == resolved.alertmanager_config) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    if own.alertmanager_config.is_none() && read_local(own.alertmanager, "/-/ready").await.is_some()
+    {
+        request_reload(&own.alertmanager.into()).await?;
+    }
+    Ok(())
+}
+
+async fn request_reload(alertmanager: &Alertmanager) -> Result<()> {
+    let reloaded = web::post(alertmanager.url("/-/reload"), String::new()).await;
+    reloaded.map(drop).context("alertmanager rejected its new configuration")
+}
+
 pub(super) struct Alerting {
     cluster: String,
     dir: PathBuf,
@@ -89,12 +112,16 @@ impl Alerting {
     /// Makes the running Alertmanager reload its configuration, if it has changed.
     pub(super) async fn reload(&mut self) -> Result<()> {
         if let Some(own) = self.own.as_ref().filter(|_| self.needs_reload) {
-            let reloaded = web::post(own.url("/-/reload"), String::new()).await;
-            reloaded.context("alertmanager rejected its new configuration")?;
+            request_reload(own).await?;
             self.needs_reload = false;
             self.to_receivers.clear_failing();
         }
         Ok(())
+    }
+
+    /// Returns whether the monitor's own Alertmanager has yet to load the configured receivers.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.own.is_some() && self.needs_reload
     }
 
     /// Returns where alerts are sent, and which receivers are failing.
@@ -104,7 +131,12 @@ impl Alerting {
             && let Some(metrics) = read_local(self.settings.alertmanager, "/metrics").await
         {
             self.to_receivers.update(deliveries::of_alertmanager(&metrics));
-            if deliveries::has_integrations(&metrics) {
+            let has_integrations = deliveries::has_integrations(&metrics);
+            // Alertmanager has loaded something other than the inventory's receivers.
+            self.needs_reload |= !has_integrations
+                && self.settings.alertmanager_config.is_none()
+                && !access.receivers.integrations().is_empty();
+            if has_integrations && !self.needs_reload {
                 status.receivers = match &self.settings.alertmanager_config {
                     Some(path) => vec![format!("the receivers in {}", path.display())],
                     None => access.receivers.integrations().into_iter().map(Into::into).collect(),
