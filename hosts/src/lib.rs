@@ -28,12 +28,12 @@ pub use config::{ClientSecurity, PeerSecurity, Problems, Role as MemberRole, Sec
 use config::{NOWHERE, Problem};
 pub use model::{
     Alerts, Binary, Cluster, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitor,
-    Monitoring, Role, RoleSettings, Ssh, Supervisor, endpoint, is_loopback,
+    Monitoring, Role, RoleSettings, Ssh, Supervisor, endpoint, is_loopback, is_same_address,
 };
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;
 pub use tls::{Certificates, Tls};
-pub use validate::cluster_name;
+pub use validate::{cluster_name, host_dir};
 
 /// Reads the inventory at `path`. The path `-` means standard input.
 pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
@@ -72,11 +72,21 @@ pub fn parse(text: &str, origin: &str, directory: &Path) -> Result<Inventory, Pr
 /// names, ids and addresses, because that host may be compromised. The copy is not validated,
 /// because it may describe an earlier state of the cluster.
 pub fn hosts_from_saved_copy(text: &str) -> Vec<Host> {
-    let Ok(root) = parse_tree(text) else { return Vec::new() };
-    let findings = Findings::default();
-    let read = |root: &Section<'_>| read::read(root, Path::new("/")).inventory.hosts;
-    let hosts = Section::read("the inventory", &root, &findings, read).unwrap_or_default();
+    let hosts = read_saved_copy(text).map(|copy| copy.hosts).unwrap_or_default();
     hosts.into_iter().map(|host| Host { ssh: Ssh::new("/dev/null".into()), ..host }).collect()
+}
+
+/// Returns the gateways and the monitor in a saved copy of the inventory of `cluster`. Never connect
+/// to them, because the host that saved the copy may be compromised.
+pub fn services_from_saved_copy(text: &str, cluster: &str) -> Vec<Host> {
+    let copy = read_saved_copy(text).filter(|copy| copy.cluster.name == cluster);
+    copy.map(|copy| copy.services).unwrap_or_default()
+}
+
+fn read_saved_copy(text: &str) -> Option<Inventory> {
+    let root = parse_tree(text.trim_start_matches('\u{feff}')).ok()?;
+    let read = |root: &Section<'_>| read::read(root, Path::new("/")).inventory;
+    Section::read("the inventory", &root, &Findings::default(), read)
 }
 
 fn parse_tree(text: &str) -> Result<Spanned, Vec<Problem>> {

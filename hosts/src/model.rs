@@ -21,6 +21,8 @@ pub struct Inventory {
     pub services: Vec<Host>,
     /// The default settings for a `[[gateway]]` table. The name and address are empty.
     pub default_gateway: Host,
+    /// The default settings for `[monitoring.host]`. The address is empty.
+    pub default_monitor: Host,
     pub guard: Guard,
     pub security: Security,
     /// `None` if the client ports do not use TLS.
@@ -414,7 +416,7 @@ pub fn endpoint(host: &str, port: u16) -> String {
 
 /// Returns whether two strings denote the same address. An IPv6 address can be written in several
 /// ways.
-pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
+pub fn is_same_address(one: &str, other: &str) -> bool {
     let ip = |text: &str| text.parse::<IpAddr>().ok();
     one == other || (ip(one).is_some() && ip(one) == ip(other))
 }

@@ -37,6 +37,16 @@ const HOSTS_MAX: usize = 100;
 /// delay.
 const GATEWAYS_MAX: usize = 250;
 
+/// The default ports do not conflict with a Prometheus, Grafana or Alertmanager installed from a
+/// distribution package.
+const DEFAULT_MONITOR: Monitor = Monitor {
+    prometheus_port: 7_385,
+    grafana_port: 7_386,
+    alertmanager_port: 7_387,
+    alertmanager_config: None,
+    alertmanagers: Vec::new(),
+};
+
 /// Reads all tables and fills in the defaults. Relative paths are resolved against `directory`.
 pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
@@ -46,6 +56,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
         hosts: Vec::new(),
         services: Vec::new(),
         default_gateway: default_host(directory),
+        default_monitor: default_host(directory),
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
         tls: None,
@@ -79,13 +90,19 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
             |table: &Section<'_>| tls::read(table, |text| resolve_local_path(text, directory));
         inventory.tls = table.table("tls", read_tls).flatten();
     });
+    inventory.default_monitor = Host {
+        name: "monitor".to_owned(),
+        http_port: 7_384,
+        role_settings: RoleSettings::Monitor(DEFAULT_MONITOR),
+        ..default_service(&defaults, &inventory.cluster.name, "monitor")
+    };
     let mut monitor = None;
     root.table("monitoring", |table| {
         let interval = table.parsed("scrape_interval", duration);
         set(&mut inventory.monitoring.scrape_interval, interval);
-        let defaults = default_service(&defaults, &inventory.cluster.name, "monitor");
+        let defaults = &inventory.default_monitor;
         let read =
-            |table: &Section<'a>| Some((read_monitor(table, &defaults, directory)?, table.content));
+            |table: &Section<'a>| Some((read_monitor(table, defaults, directory)?, table.content));
         monitor = table.table("host", read).flatten();
         let settings = monitor.as_ref().and_then(|(host, _)| host.monitor());
         let read = |table: &Section<'_>| {
@@ -289,23 +306,23 @@ fn read_gateway(table: &Section<'_>, defaults: &Host, directory: &Path) -> Optio
 }
 
 /// Reads `[monitoring.host]`. Returns `None` if the address is missing or invalid.
-///
-/// The default ports do not conflict with a Prometheus, Grafana or Alertmanager installed from a
-/// distribution package.
 fn read_monitor(table: &Section<'_>, defaults: &Host, directory: &Path) -> Option<Host> {
     let absolute_path = |text: &str| match text.starts_with('/') {
         true => Ok(text.into()),
         false => Err("write the absolute path of a file on this host".to_owned()),
     };
     let monitor = Monitor {
-        prometheus_port: table.integer("prometheus_port", PORT).unwrap_or(7_385),
-        grafana_port: table.integer("grafana_port", PORT).unwrap_or(7_386),
-        alertmanager_port: table.integer("alertmanager_port", PORT).unwrap_or(7_387),
+        prometheus_port: table
+            .integer("prometheus_port", PORT)
+            .unwrap_or(DEFAULT_MONITOR.prometheus_port),
+        grafana_port: table.integer("grafana_port", PORT).unwrap_or(DEFAULT_MONITOR.grafana_port),
+        alertmanager_port: table
+            .integer("alertmanager_port", PORT)
+            .unwrap_or(DEFAULT_MONITOR.alertmanager_port),
         alertmanager_config: table.parsed("alertmanager_config", absolute_path),
         alertmanagers: table.list("alertmanagers", |url| Ok(url.to_owned())).unwrap_or_default(),
     };
-    let (name, role_settings) = ("monitor".to_owned(), RoleSettings::Monitor(monitor));
-    let host = Host { name, http_port: 7_384, role_settings, ..defaults.clone() };
+    let host = Host { role_settings: RoleSettings::Monitor(monitor), ..defaults.clone() };
     let host = read_gateway_or_monitor(table, host, directory)?;
     if host.advertise.parse::<IpAddr>().is_err() {
         let message = "the monitor must have an IP address, because the nodes grant access to \

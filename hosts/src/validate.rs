@@ -80,7 +80,7 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
 
 /// Validates a directory path on a host. The path must not need quoting in unit files and crontabs.
 /// System directories are not allowed, because `destroy` deletes files in the directory.
-pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
+pub fn host_dir(text: &str) -> Parsed<PathBuf> {
     const SYSTEM_DIRS: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
                           /usr/lib /usr/local /usr/local/bin /usr/local/etc /usr/local/lib \
                           /usr/local/sbin /usr/sbin /var /var/lib /var/log /var/tmp";
