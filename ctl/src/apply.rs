@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::messages::message;
-use deploy::discovery::cluster_state;
 use deploy::discovery::facts::{self, AllFacts};
+use deploy::discovery::{cluster_state, departed};
 use deploy::execute::run::{HEALTH_TIMEOUT, Run};
-use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
+use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, RiskKind, Stage};
 use deploy::progress::{Event, Progress};
 use deploy::remote::audit;
 use deploy::remote::fleet::{Fleet, in_parallel};
@@ -111,6 +111,14 @@ pub async fn apply<'a>(
     command: &str,
     change: &impl Change,
 ) -> Result<Applied<'a>> {
+    // These operations replace the hosts' copies of the inventory, which are the only record of a
+    // departed service.
+    if matches!(request.operation, Operation::Up { .. } | Operation::Reload | Operation::Member(_))
+    {
+        for warning in departed::read_warnings(request.desired.inventory, nodes).await {
+            context.ui.warn(context.ui.complete_hint(&warning.to_string()));
+        }
+    }
     let mut applied = Applied::new(request);
     let mut driver =
         Driver { context, request: request.clone(), nodes, lock_wait, command, change };
@@ -283,7 +291,8 @@ impl<'a, C: Change> Driver<'a, C> {
             Error::merge(host_errors.clone())?;
         }
         if let Some(member) = fleet.service() {
-            execute::ensure_can_start(member, &facts[&member.host.id], &plan.hosts[0]).await?;
+            let (inventory, facts) = (self.request.desired.inventory, &facts[&member.host.id]);
+            execute::ensure_can_start(inventory, member, facts, &plan.hosts[0]).await?;
         }
         Ok(GroupPlan { group, plan, facts, host_errors, is_postponed: false })
     }
@@ -312,7 +321,13 @@ impl<'a, C: Change> Driver<'a, C> {
                 Consent::Postponed(risk) => {
                     planned.postpone_start();
                     let name = &planned.plan.hosts[0].name;
-                    if let Some(why) = risk.postponement_reason() {
+                    // An operator who stopped a service wants it stopped, but a gateway that keeps
+                    // its old release is unfinished work.
+                    if risk == RiskKind::Disconnect
+                        && matches!(self.request.operation, Operation::Up { .. })
+                    {
+                        applied.postponed_upgrades.push(name.clone());
+                    } else if let Some(why) = risk.postponement_reason() {
                         warnings.push(message!("{name}: {why}").about(name));
                     }
                     applied.postponed.entry(risk).or_default().push(name.clone());

@@ -26,14 +26,19 @@ use crate::remote::lock::{self, Holder};
 /// Fails if the plan starts a service that cannot work: its ports are taken or its alert
 /// configuration is invalid. The planner cannot make these checks, because they need further
 /// requests to the host.
-pub async fn ensure_can_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
+pub async fn ensure_can_start(
+    inventory: &hosts::Inventory,
+    member: &Member,
+    facts: &Facts,
+    plan: &HostPlan,
+) -> Result<()> {
     let starts = plan.steps.contains(&Step::Start);
     if starts && facts.process.is_none() {
         preflight::ensure_ports_available(member).await?;
     }
     // A rollback restores the previous settings, so the inventory's settings do not apply.
     if (starts || plan.restarts()) && !plan.is_rollback() {
-        alerts::check_custom_config(member, facts).await?;
+        alerts::check_custom_config(inventory, member).await?;
     }
     Ok(())
 }
@@ -159,6 +164,7 @@ impl Run<'_> {
             Step::Confirm => Box::pin(self.on_each(hosts, restart::confirm_deployment)),
             Step::Restart { .. } => Box::pin(self.on_each(hosts, restart::restart)),
             Step::Reboot { .. } => Box::pin(reboot::run(self, hosts)),
+            Step::ChangeReceivers => Box::pin(self.on_each(hosts, service::change_receivers)),
             Step::CatchUp => Box::pin(self.one_by_one(hosts, catch_up::run)),
             Step::Promote => Box::pin(self.one_by_one(hosts, change::promote)),
             Step::ReplaceVoter { old, old_name } => {

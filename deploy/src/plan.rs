@@ -24,6 +24,7 @@ mod operators;
 mod order;
 mod preconditions;
 mod reboot;
+mod receivers;
 mod reload;
 mod replaced_data;
 mod restore;
@@ -172,6 +173,9 @@ pub struct HostPlan {
     /// and the monitor.
     #[serde(skip)]
     pub node_toml: String,
+    /// For a monitor whose receivers change in [`Step::ChangeReceivers`]: its `access.toml` until then.
+    #[serde(skip)]
+    pub interim_access: Option<String>,
     /// The host's settings and release before and after the plan. Empty if the node is new, or if
     /// the plan does not compare them.
     #[serde(skip)]
@@ -406,6 +410,11 @@ impl HostPlan {
             Step::Deploy { activation, .. } => Some(*activation),
             _ => None,
         })
+    }
+
+    /// Returns the text that [`Step::WriteAccess`] writes.
+    pub fn access_toml(&self) -> &str {
+        self.interim_access.as_deref().unwrap_or(config::split_node_toml(&self.node_toml).1)
     }
 
     pub fn is_rollback(&self) -> bool {

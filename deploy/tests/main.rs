@@ -2,6 +2,7 @@
 
 mod backup_plan;
 mod certificates;
+mod departed;
 mod formats;
 mod identity;
 mod installed_plan;

@@ -13,7 +13,7 @@ use deploy::discovery::differences::Values;
 use deploy::discovery::facts::{AllFacts, Data, Facts, PreviousDeployment};
 use deploy::discovery::history::Author;
 use deploy::plan::{
-    DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage,
+    DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage, Step,
 };
 use deploy::protocol::{Boot, Machine, Volatile, Volume};
 use deploy::{digest, layout, role};
@@ -446,4 +446,59 @@ fn gateway_gets_new_members_despite_a_rejected_release_which_is_not_recorded() {
     assert!(plan.may_reload_despite_risks());
     plan.postpone_start(&case.world.facts);
     assert_eq!(plan.hosts[0].steps[1..], [deploy::plan::Step::WriteAccess { reloads: true }]);
+}
+
+/// Returns a monitor that sends alerts to a webhook, and an inventory that replaces the webhook with
+/// `alertmanager_config` and removes a node.
+fn monitor_that_gets_a_custom_config() -> Case {
+    let mut case = Case::new(Role::Monitor);
+    case.install_settings(|inventory, _| {
+        inventory.monitoring.alerts.receivers.webhook = Some(Setting::Literal("http://old".into()));
+    });
+    if let hosts::RoleSettings::Monitor(monitor) = &mut case.host.role_settings {
+        monitor.alertmanager_config = Some("/etc/am.yml".into());
+    }
+    case.world.inventory.hosts.pop();
+    case
+}
+
+#[test]
+fn monitor_gets_new_targets_first_and_new_receivers_after_the_confirmation() {
+    let mut case = monitor_that_gets_a_custom_config();
+    for is_running in [true, false] {
+        if !is_running {
+            stop(case.facts());
+        }
+        let plan = case.plan(UP).unwrap().unwrap();
+        assert_eq!(plan.schedule().last().unwrap().step, &Step::ChangeReceivers);
+        let monitor = &plan.hosts[0];
+        assert!(monitor.steps.contains(&Step::WriteAccess { reloads: is_running }));
+        assert!(monitor.access_toml().contains("http://old"));
+        assert_eq!(
+            monitor.access_toml().matches("[[nodes]]").count(),
+            case.world.inventory.hosts.len()
+        );
+        assert!(!monitor.node_toml.contains("http://old"));
+    }
+}
+
+#[test]
+fn monitor_that_is_not_restarted_keeps_the_receivers_that_a_custom_config_replaces() {
+    let case = monitor_that_gets_a_custom_config();
+    let mut postponed = case.plan(UP).unwrap().unwrap();
+    postponed.postpone_start(&case.world.facts);
+    for plan in [postponed, case.plan(Operation::Reload).unwrap().unwrap()] {
+        assert_eq!(plan.hosts[0].steps, [Step::WriteAccess { reloads: true }]);
+        assert!(plan.hosts[0].access_toml().contains("http://old") && plan.risks.is_empty());
+    }
+}
+
+#[test]
+fn new_data_dir_of_a_service_cannot_be_combined_with_a_new_release() {
+    let mut case = Case::new(Role::Gateway);
+    case.host.data_dir = "/srv/new".into();
+    case.facts().data = Data::Blank;
+    assert!(case.plan(UP).unwrap().is_ok());
+    use_release(&mut case.world, "b");
+    assert!(case.plan(UP).unwrap().unwrap_err().to_string().contains("could not be rolled back"));
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use api::format::summarize_names;
-use api::messages::Command;
+use api::messages::{Command, Verb, message};
 use deploy::plan::{Group, Plan, Request, RiskKind};
 use hosts::Host;
 use serde_json::{Value, json};
 
 use super::GroupPlan;
 use crate::cluster;
-use crate::error::{Error, Result};
+use crate::error::{self, Error, Kind, Result};
 use crate::job::{Context, merge};
 
 pub struct Applied<'a> {
@@ -30,6 +30,8 @@ pub struct Applied<'a> {
     /// Names of the services whose start or restart was postponed, grouped by the risk that the
     /// user declined.
     pub(super) postponed: BTreeMap<RiskKind, Vec<String>>,
+    /// The gateways in `postponed` that `up` did not upgrade. They make the command partly done.
+    pub(super) postponed_upgrades: Vec<String>,
 }
 
 impl<'a> Applied<'a> {
@@ -43,6 +45,7 @@ impl<'a> Applied<'a> {
             has_changed_services: false,
             failed_services: Vec::new(),
             postponed: BTreeMap::new(),
+            postponed_upgrades: Vec::new(),
         }
     }
 
@@ -119,6 +122,10 @@ impl<'a> Applied<'a> {
             self.audit_id.as_deref(),
             merge(self.json(context), extra_json),
         );
+        if !self.postponed_upgrades.is_empty() {
+            // The error from `into_result` has the next command.
+            return false;
+        }
         for (risk, names) in &self.postponed {
             let follow_up = command.clone().on_all(names).with(format!("--allow {risk}"));
             context.ui.say(format!("still to do: {} {follow_up}", context.ui.paxosctl));
@@ -146,6 +153,9 @@ impl<'a> Applied<'a> {
         if !self.postponed.is_empty() {
             json["postponed"] = self.postponed.values().flatten().cloned().collect();
         }
+        if !self.postponed_upgrades.is_empty() {
+            json["result"] = error::kind_name(Kind::Partly).into();
+        }
         merge(json, cluster::skipped_json(&self.errors()))
     }
 
@@ -155,6 +165,23 @@ impl<'a> Applied<'a> {
 
     /// Returns an error unless the operation completed on all selected hosts.
     pub fn into_result(self) -> Result<()> {
+        let errors = [self.check_failures(), self.check_postponed_upgrades()];
+        Error::merge(errors.into_iter().filter_map(Result::err).collect())
+    }
+
+    fn check_postponed_upgrades(&self) -> Result<()> {
+        let names = &self.postponed_upgrades;
+        if names.is_empty() {
+            return Ok(());
+        }
+        let gateways = summarize_names(names, names.len());
+        let finish = Verb::Up.with(format!("--allow {}", RiskKind::Disconnect)).on_all(names);
+        Err(Error::new(Kind::Partly, format!("done, except on {gateways}"))
+            .because("the restart was postponed, because it would disconnect clients")
+            .hint(message!(finish, " restarts now, and closes all client connections there")))
+    }
+
+    fn check_failures(&self) -> Result<()> {
         let is_partly_done =
             self.has_changed_services && self.service_plans.len() > self.failed_services.len();
         if self.selected_nodes.is_empty() && !is_partly_done {

@@ -1,7 +1,10 @@
+use std::path::PathBuf;
+
 use api::messages::Verb;
+use deploy::discovery::departed;
 use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
-use hosts::{Host, Inventory, SshAddress};
+use hosts::{Host, Inventory, Role, SshAddress};
 use serde_json::Value;
 
 use super::stop::describe;
@@ -17,18 +20,26 @@ use crate::job::Context;
 /// reachable. Old data that `restore` and `recover` set aside is deleted too. To keep the data, use
 /// `stop --all`. To remove a single node, use `member remove`.
 ///
-/// Gateways and the monitor are also removed. With -n or --gateway, the command removes only the
-/// gateways or the monitor that you select.
+/// Gateways and the monitor are also removed. With -n, --gateway or --monitor, the command removes
+/// only the gateways or the monitor that you select.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Confirm without typing the phrase, for scripts. CLUSTER is the cluster name.
     #[arg(long, value_name = "CLUSTER")]
     yes_destroy: Option<String>,
     /// Only remove the gateway from a machine that is no longer in the inventory:
-    /// `[USER@]HOST[:PORT]`. If the gateway used custom directories, add it back to the inventory
-    /// and use -n instead.
-    #[arg(long, value_name = "HOST")]
+    /// `[USER@]HOST[:PORT]`. Does nothing if the inventory lists that gateway under another address.
+    #[arg(long, value_name = "HOST", group = "unlisted")]
     gateway: Option<String>,
+    /// Like --gateway, for a monitor.
+    #[arg(long, value_name = "HOST", group = "unlisted")]
+    monitor: Option<String>,
+    /// With --gateway or --monitor: its deploy_dir, if that was not the default.
+    #[arg(long, value_name = "DIR", requires = "unlisted", value_parser = hosts::host_dir)]
+    deploy_dir: Option<PathBuf>,
+    /// With --gateway or --monitor: its data_dir, if that was not the default.
+    #[arg(long, value_name = "DIR", requires = "unlisted", value_parser = hosts::host_dir)]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     lock: LockWait,
 }
@@ -41,15 +52,16 @@ struct Destroy<'a> {
 /// Removes the whole cluster, or only selected gateways or the monitor.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
-    let unlisted_gateway =
-        args.gateway.as_ref().map(|input| gateway_at(&inventory, input)).transpose()?;
+    let unlisted = unlisted_service(&inventory, &args)?;
     let mut selected = cluster::select_all(context, &inventory)?;
-    if let Some(gateway) = &unlisted_gateway {
-        cluster::ensure_no_selection(
-            context,
-            "--gateway cannot be combined with other host selections",
-        )?;
-        selected = vec![gateway];
+    if let Some(service) = &unlisted {
+        let why = format!("--{} cannot be combined with other host selections", service.role());
+        cluster::ensure_no_selection(context, &why)?;
+        if is_still_in_use(context, &args, &inventory, service).await? {
+            context.report("destroy", None, Value::Null);
+            return Ok(());
+        }
+        selected = vec![service];
     }
     let request = apply::request(
         context,
@@ -77,18 +89,52 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     applied.into_result()
 }
 
-/// Returns a gateway with default settings at the address that the user entered.
-fn gateway_at(inventory: &Inventory, input: &str) -> Result<Host> {
+/// Returns the service that `--gateway` or `--monitor` selects.
+fn unlisted_service(inventory: &Inventory, args: &Args) -> Result<Option<Host>> {
+    let (role, input) = match (&args.gateway, &args.monitor) {
+        (Some(input), _) => (Role::Gateway, input),
+        (None, Some(input)) => (Role::Monitor, input),
+        (None, None) => return Ok(None),
+    };
     let SshAddress { user, address, port } = cluster::parse_ssh_address(input)?;
-    let mut host = inventory.default_gateway.clone();
+    let mut host = departed::defaults(inventory, role).clone();
     host.ssh.user = user.map(str::to_owned).or(host.ssh.user);
     host.ssh.port = port.or(host.ssh.port);
-    Ok(Host {
+    Ok(Some(Host {
         name: address.to_owned(),
         address: address.to_owned(),
         advertise: address.to_owned(),
+        deploy_dir: args.deploy_dir.clone().unwrap_or(host.deploy_dir),
+        data_dir: args.data_dir.clone().unwrap_or(host.data_dir),
         ..host
-    })
+    }))
+}
+
+/// Returns whether the inventory lists `service` under another address, and if so, tells the user.
+/// If that cannot be determined, asks for a confirmation that `--yes` does not give.
+async fn is_still_in_use(
+    context: &Context,
+    args: &Args,
+    inventory: &Inventory,
+    service: &Host,
+) -> Result<bool> {
+    let (listed, errors) = departed::find_under_other_address(inventory, service).await?;
+    let (address, role, cluster) = (&service.address, service.role(), &inventory.cluster.name);
+    if let Some(Host { address: listed, .. }) = listed {
+        context.ui.warn(format!(
+            "nothing was removed: {address} is the same machine as {listed}, whose {role} is in the \
+             inventory"
+        ));
+        return Ok(true);
+    }
+    context.ui.warn_all(errors.iter().map(Error::message));
+    if !errors.is_empty() && !context.global.dry_run && args.yes_destroy.as_ref() != Some(cluster) {
+        let question = format!(
+            "{address} may be another address of a {role} that could not be read. Remove it anyway?"
+        );
+        context.ui.confirm_phrase(&question, "remove", &format!("--yes-destroy {cluster}"))?;
+    }
+    Ok(false)
 }
 
 impl Change for Destroy<'_> {

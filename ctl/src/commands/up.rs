@@ -28,8 +28,8 @@ use crate::job::Context;
 ///
 /// Gateways and the monitor are deployed after the nodes. An old gateway process keeps serving its
 /// clients until they disconnect. If that is not possible, the command asks for confirmation
-/// (--allow disconnect). If some of these hosts fail, the others are still deployed, and the exit
-/// code is 9.
+/// (--allow disconnect). If some of these hosts fail, or a gateway's upgrade is postponed, the
+/// others are still deployed, and the exit code is 9.
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the rest.
 ///

@@ -44,6 +44,15 @@ impl Account {
         current
     }
 
+    /// Returns a stand-in for an account that does not exist yet. Like a new account, it owns no
+    /// files and is in no group.
+    pub(crate) fn stand_in(name: &str) -> Account {
+        // Distributions reserve this id, and never assign it.
+        const UNUSED_ID: u32 = 65_533;
+        let (name, home) = (name.to_owned(), "/".into());
+        Account { name, uid: UNUSED_ID, gid: UNUSED_ID, home, groups: Vec::new() }
+    }
+
     /// Finds an account by name or uid. A statically linked binary cannot load NSS modules (for
     /// LDAP and similar), so this falls back to the `getent` command, and reads the groups with the
     /// `id` command.

@@ -16,6 +16,10 @@ use crate::state::Installation;
 const SYSTEM_UNIT: &str = include_str!("paxos-node.service");
 /// The subset of [`SYSTEM_UNIT`] that `systemd --user` supports.
 const USER_UNIT: &str = include_str!("paxos-node.user.service");
+/// The directories that `ProtectHome` hides.
+const HOME_DIRS: &[&str] = &["/home", "/root", "/run/user"];
+/// The directories that `PrivateTmp` hides.
+const TEMPORARY_DIRS: &[&str] = &["/tmp", "/var/tmp"];
 const NOFILE_DEFAULT: u64 = 1_000_000;
 /// What `crontab` (Debian, cronie, fcron, BusyBox) prints when an account is not allowed to use it.
 const CRONTAB_DENIALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
@@ -273,15 +277,24 @@ fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
     node.run_tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
 }
 
+/// Returns whether a system unit hides `roots`. It does not if the node has a directory there.
+fn hides(roots: &[&str], deploy_dir: &Path, setup: &Setup) -> bool {
+    let directories = [deploy_dir, Path::new(&setup.data_dir)];
+    !directories.iter().any(|it| roots.iter().any(|root| it.starts_with(root)))
+}
+
+/// Returns the directories whose contents a process that is installed with `setup` cannot see.
+pub(crate) fn hidden_dirs(site: &Site, setup: &Setup) -> Vec<&'static str> {
+    if best_available(site, setup.allows_systemd, setup.forbids_cron) != Boot::System {
+        return Vec::new();
+    }
+    let groups = [HOME_DIRS, TEMPORARY_DIRS].into_iter();
+    groups.filter(|roots| hides(roots, &site.deploy.path, setup)).flatten().copied().collect()
+}
+
 /// Renders the systemd unit that runs the agent.
 pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) -> String {
-    let directories = [deploy_dir, Path::new(&setup.data_dir)];
-    // ProtectHome hides /home, and PrivateTmp hides /tmp. Disable them if the node has directories
-    // there.
-    let yes_unless_below = |roots: &[&str]| {
-        let is_below = directories.iter().any(|it| roots.iter().any(|root| it.starts_with(root)));
-        if is_below { "no" } else { "yes" }
-    };
+    let yes_if_hidden = |roots| if hides(roots, deploy_dir, setup) { "yes" } else { "no" };
     let memory = setup.memory_max.map(|bytes| format!("MemoryMax={bytes}\n")).unwrap_or_default();
     let nofile = setup.nofile.unwrap_or(NOFILE_DEFAULT);
     let template = if boot == Boot::User { USER_UNIT } else { SYSTEM_UNIT };
@@ -294,8 +307,8 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
         // The agent kills the node after `STOP_TIMEOUT`, so systemd must wait longer.
         .replace("{{stop_seconds}}", &(STOP_TIMEOUT.as_secs() + 5).to_string())
         .replace("{{limits}}", &format!("{memory}LimitNOFILE={nofile}"))
-        .replace("{{protect_home}}", yes_unless_below(&["/home", "/root", "/run/user"]))
-        .replace("{{private_tmp}}", yes_unless_below(&["/tmp", "/var/tmp"]))
+        .replace("{{protect_home}}", yes_if_hidden(HOME_DIRS))
+        .replace("{{private_tmp}}", yes_if_hidden(TEMPORARY_DIRS))
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use crate::account::Account;
 use crate::agent::socket::AgentRequest;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
-use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Directory, Setup, TextFile};
+use crate::protocol::{Secret, SecretsChange, WriteBackupJob};
 use crate::site::{Site, directory_failure};
 use crate::state::State;
 use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor, volume};
@@ -345,9 +345,9 @@ fn node_only_readers(site: &Site) -> Result<Readers> {
 pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<()> {
     let (deploy, readers) = (&site.deploy, node_only_readers(site)?);
     match request.environment {
-        BackupEnvironment::Keep => {}
-        BackupEnvironment::Remove => deploy.remove(layout::BACKUP_ENVIRONMENT)?,
-        BackupEnvironment::Replace(secret) => {
+        SecretsChange::Keep => {}
+        SecretsChange::Remove => deploy.remove(layout::BACKUP_ENVIRONMENT)?,
+        SecretsChange::Replace(secret) => {
             deploy.write(layout::BACKUP_ENVIRONMENT, readers, &secret.0)?
         }
     }

@@ -12,6 +12,7 @@
 
 mod account;
 pub mod agent;
+mod alerting;
 mod boot;
 pub mod bundle;
 mod data;

@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Increment this whenever a message changes.
-pub const VERSION: u32 = 12;
+pub const VERSION: u32 = 13;
 /// The first line that `serve` prints consists of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -89,6 +89,7 @@ requests! {
     ReadClock -> i64, needs_lock: false;
     RunProbe -> Probe, needs_lock: false;
     FindProgram -> bool, needs_lock: false;
+    CheckAlertmanagerConfig -> ConfigVerdict, needs_lock: false;
     Connect -> Reachability, needs_lock: false;
     Exec -> Output, needs_lock: false;
     AskNode -> Output, needs_lock: false;
@@ -110,6 +111,7 @@ requests! {
     WriteAccess -> (), needs_lock: true;
     WriteBackupJob -> (), needs_lock: true;
     WriteAlertSecrets -> (), needs_lock: true;
+    ChangeReceivers -> (), needs_lock: true;
     SetUp -> Boot, needs_lock: true;
     Select -> (), needs_lock: true;
     Start -> Started, needs_lock: true;

@@ -20,7 +20,9 @@ use crate::protocol::{
     Reachability, Request, SILENCE_MAX, VERSION,
 };
 use crate::site::{Privileges, Site};
-use crate::{bundle, data, diagnosis, install, layout, logs, network, node, probe, process};
+use crate::{
+    alerting, bundle, data, diagnosis, install, layout, logs, network, node, probe, process,
+};
 use crate::{reboot, supervisor, survey};
 
 /// Extra time beyond a request's timeout before the process is killed, so that `paxosctl` reports
@@ -143,6 +145,9 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         }
         AnyRequest::RunProbe(it) => respond_with(it, |it| probe::run(site, &it)),
         AnyRequest::FindProgram(it) => respond_with(it, |it| probe::can_run_program(site, &it.0)),
+        AnyRequest::CheckAlertmanagerConfig(it) => {
+            respond_with(it, |it| alerting::check_config(site, &it))
+        }
         AnyRequest::Connect(it) => respond_with(it, |it| {
             let listeners = network::listeners().into_iter().map(|(address, _)| address).collect();
             Ok(Reachability { connections: network::connect_all(&it.0), listeners })
@@ -190,6 +195,9 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         }
         AnyRequest::WriteBackupJob(it) => {
             respond_with(it, |it| install::write_backup_job(site, it))
+        }
+        AnyRequest::ChangeReceivers(it) => {
+            respond_with(it, |it| alerting::change_receivers(site, it))
         }
         AnyRequest::WriteAlertSecrets(it) => {
             respond_with(it, |it| install::write_alert_secrets(site, it.0))

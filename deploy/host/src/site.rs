@@ -19,6 +19,9 @@ use crate::files::{Dir, is_same_file};
 use crate::layout;
 use crate::protocol::{Cause, Directory, DirectoryProblem, Failure, NODE_ACCOUNT};
 
+/// The account that runs a monitor that root has installed.
+pub(crate) const MONITOR_ACCOUNT: &str = "paxos-monitor";
+
 /// The privileges with which requests are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Privileges {
@@ -150,12 +153,12 @@ fn account_name(deploy: &Dir) -> &'static str {
     let companion_text = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
     match companion_text.split(' ').next() {
         Some("gateway") => "paxos-gateway",
-        Some("monitor") => "paxos-monitor",
+        Some("monitor") => MONITOR_ACCOUNT,
         _ => NODE_ACCOUNT,
     }
 }
 
-fn find_non_root(name: &str) -> Option<Account> {
+pub(crate) fn find_non_root(name: &str) -> Option<Account> {
     Account::find(name).filter(|account| account.uid != 0)
 }
 

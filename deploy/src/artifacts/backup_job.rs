@@ -3,7 +3,7 @@
 
 use api::backup_job::Settings;
 use hosts::Backup;
-use paxos_host::protocol::{BackupEnvironment, Secret};
+use paxos_host::protocol::{Secret, SecretsChange};
 
 use crate::error::Result;
 
@@ -15,11 +15,11 @@ pub fn settings(backup: &Backup, test_id: Option<String>) -> String {
 
 /// Reads the environment file that `backup.environment` names. If the file is not available on this
 /// machine, the hosts keep their current environment variables.
-pub fn environment(backup: &Backup) -> Result<BackupEnvironment> {
-    let Some(path) = &backup.environment else { return Ok(BackupEnvironment::Remove) };
+pub fn environment(backup: &Backup) -> Result<SecretsChange> {
+    let Some(path) = &backup.environment else { return Ok(SecretsChange::Remove) };
     let Some(variables) = crate::artifacts::environment::read(path)? else {
-        return Ok(BackupEnvironment::Keep);
+        return Ok(SecretsChange::Keep);
     };
     let json = serde_json::to_string(&variables).expect("all keys are strings");
-    Ok(BackupEnvironment::Replace(Secret(json)))
+    Ok(SecretsChange::Replace(Secret(json)))
 }

@@ -7,15 +7,14 @@ use api::admin::Request;
 use api::format::{parse_sanitized, sanitize_text};
 use api::receivers::redact_urls;
 use api::service::Delivery;
-use hosts::Alerts;
-use paxos_host::protocol::{AskNode, Exec, FindProgram, Secret};
+use hosts::{Alerts, Inventory};
+use paxos_host::protocol::{AskNode, CheckAlertmanagerConfig, ConfigVerdict, FindProgram, Secret};
 
-use crate::artifacts::environment;
+use crate::artifacts::{environment, render};
 use crate::digest;
 use crate::discovery::facts::Facts;
 use crate::error::{Error, Kind, Result};
 use crate::remote::fleet::Member;
-use crate::remote::ssh::quote;
 
 /// The alert receivers' secrets that should be installed on the monitor.
 pub(crate) enum WantedSecrets {
@@ -60,22 +59,30 @@ pub(crate) fn secrets_differ(alerts: &Alerts, facts: &Facts) -> Result<bool> {
 
 /// Fails if Alertmanager would not start with the `alertmanager_config` file. If `amtool` is not
 /// installed on the host, checks only that the monitor can read the file.
-pub async fn check_custom_config(member: &Member, facts: &Facts) -> Result<()> {
+pub async fn check_custom_config(inventory: &Inventory, member: &Member) -> Result<()> {
     let Some(path) = member.host.monitor().and_then(|it| it.alertmanager_config.as_ref()) else {
         return Ok(());
     };
     let path = path.display().to_string();
-    let command = if has_amtool(member).await? { "amtool check-config" } else { "head -c 0" };
-    let line = format!("{command} {}", quote(&path));
-    let check = Exec { line, as_node: facts.has_settings(), seconds: 20 };
-    let output = member.call("check the Alertmanager configuration", check).await?;
-    if output.status == 0 {
-        return Ok(());
-    }
-    let details = if output.stdout.is_empty() { output.stderr } else { output.stdout };
+    let setup = render::setup(inventory, &member.host);
+    let check = CheckAlertmanagerConfig { path: path.clone(), setup };
+    let (cause, hint) = match member.call("check the Alertmanager configuration", check).await? {
+        ConfigVerdict::Usable => return Ok(()),
+        ConfigVerdict::Hidden { directory } => (
+            format!("the monitor's systemd unit hides {directory}"),
+            "move the file to a directory such as /etc, and update `alertmanager_config`",
+        ),
+        ConfigVerdict::Unreadable { account, why } => (
+            format!("the account {account} cannot read it: {why}"),
+            "check the path, and the permissions of the file and of its directories",
+        ),
+        ConfigVerdict::Invalid { output } => {
+            (output, "fix this file, or `alertmanager_config` in the inventory")
+        }
+    };
     Err(Error::new(Kind::Guard, format!("Alertmanager cannot start with {path}"))
-        .because(format!("{:.400}", redact_urls(&sanitize_text(details.trim()))))
-        .hint("fix this file, or `alertmanager_config` in the inventory"))
+        .because(format!("{:.400}", redact_urls(&sanitize_text(cause.trim()))))
+        .hint(hint))
 }
 
 pub(crate) async fn has_amtool(member: &Member) -> Result<bool> {

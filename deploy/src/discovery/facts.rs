@@ -125,9 +125,9 @@ pub struct Facts {
     /// The status of a gateway or monitor. These hosts never have a node `status`.
     #[serde(skip)]
     pub service_status: Option<service::Status>,
-    /// The node addresses in a gateway's or monitor's settings.
+    /// A gateway's or monitor's `access.toml`. `None` if it is missing or invalid.
     #[serde(skip)]
-    pub configured_nodes: Vec<String>,
+    pub service_access: Option<service::Access>,
     #[serde(skip)]
     pub crashes: Option<CrashReport>,
 }
@@ -171,7 +171,7 @@ impl Facts {
     pub fn set_node_toml(&mut self, text: &str) {
         let (settings, access) = config::split_node_toml(text);
         settings.clone_into(&mut self.settings);
-        self.configured_nodes = crate::role::settings::nodes_in(access);
+        self.service_access = toml::from_str(access).ok().filter(|_| !access.is_empty());
         self.values = Values::parse(text);
         self.tls = crate::artifacts::certificates::installed(text);
     }

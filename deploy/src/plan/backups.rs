@@ -3,7 +3,7 @@
 use api::format::duration;
 use api::messages::Message;
 use hosts::{Backup, Inventory};
-use paxos_host::protocol::{BackupDigests, BackupEnvironment};
+use paxos_host::protocol::{BackupDigests, SecretsChange};
 
 use super::{HostPlan, Step};
 use crate::artifacts::backup_job;
@@ -20,10 +20,10 @@ pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>>
     let environment_digest = match backup_job::environment(backup)? {
         // Neither this machine nor the host has the environment variables, so the backup command
         // would fail. The plan gets a note instead of a step.
-        BackupEnvironment::Keep if installed.environment.is_none() => return Ok(None),
-        BackupEnvironment::Keep => installed.environment.clone(),
-        BackupEnvironment::Remove => None,
-        BackupEnvironment::Replace(secret) => Some(digest::of_bytes(secret.0.as_bytes())),
+        SecretsChange::Keep if installed.environment.is_none() => return Ok(None),
+        SecretsChange::Keep => installed.environment.clone(),
+        SecretsChange::Remove => None,
+        SecretsChange::Replace(secret) => Some(digest::of_bytes(secret.0.as_bytes())),
     };
     let changes_environment = environment_digest != installed.environment;
     let settings_digest = digest::of_bytes(backup_job::settings(backup, None).as_bytes());
@@ -55,7 +55,7 @@ pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<Message> {
     let names = Vec::from_iter(
         inventory.voters().filter(|it| is_missing_variables(it.id)).map(|it| &*it.name),
     );
-    let is_missing_here = matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep));
+    let is_missing_here = matches!(backup_job::environment(backup), Ok(SecretsChange::Keep));
     (is_missing_here && !names.is_empty()).then(|| {
         format!(
             "backups are not set up on {} because this machine cannot read {}: run `paxosctl up` \

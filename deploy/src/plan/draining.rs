@@ -1,6 +1,8 @@
 //! Decides whether a gateway process can *drain* during an upgrade: it keeps serving its existing
 //! clients while a new process accepts new connections.
 
+use api::messages::{Message, message};
+use api::service::Status;
 use hosts::Host;
 
 use super::{DesiredState, HostPlan, Step, up};
@@ -51,6 +53,19 @@ pub(super) fn keep_clients(plan: &mut HostPlan, facts: &Facts) -> Result<(), &'s
     Ok(())
 }
 
+/// Returns whether the gateway has too many draining processes for this plan to add another.
+pub(super) fn is_at_limit(plan: &HostPlan, facts: &Facts) -> bool {
+    plan.new_unconfirmed_deployment().is_some_and(|unconfirmed| {
+        facts.supervisor.draining_count >= DRAINING_MAX + usize::from(unconfirmed.is_rollback)
+    })
+}
+
+/// Returns one note for each draining process of the gateway `name`, oldest first.
+pub(super) fn notes(name: &str, facts: &Facts) -> Vec<Message> {
+    let processes = facts.service_status.iter().flat_map(Status::draining).take(DRAINING_MAX + 1);
+    processes.map(|it| message!("{name}: draining ", it.describe()).about(name)).collect()
+}
+
 fn why_cannot_drain(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
     let (Some(process), Some(status)) = (&facts.process, &facts.service_status) else {
         return Some("it is not responding");
@@ -73,9 +88,8 @@ fn why_cannot_drain(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         Some("its socket in data_dir is missing")
     } else if facts.supervisor.unconfirmed.is_some() {
         Some("another deployment is still unconfirmed")
-    } else if facts.supervisor.draining_count >= DRAINING_MAX + usize::from(unconfirmed.is_rollback)
-    {
-        Some("two draining processes from earlier updates still have clients")
+    } else if is_at_limit(plan, facts) {
+        Some("two draining processes from earlier upgrades still have clients")
     } else if changes("listen.client") || changes("listen.http") {
         Some("its addresses are changing")
     } else if !facts.supervisor.can_start_alongside

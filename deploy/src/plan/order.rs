@@ -48,6 +48,8 @@ execution_order! {
     Step::Confirm,
     Step::Restart { .. },
     Step::Reboot { .. },
+    // A rollback does not restore a monitor's receivers, so they change after the confirmation.
+    Step::ChangeReceivers,
     // Change the membership and the settings in the log.
     Step::CatchUp,
     Step::Promote,

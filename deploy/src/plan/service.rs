@@ -1,6 +1,6 @@
 //! Plans each operation for a single gateway or monitor, using the same steps as for nodes.
 
-use api::messages::message;
+use api::messages::{Verb, message};
 use hosts::{Host, Inventory, Role};
 
 use super::installed::{
@@ -8,9 +8,8 @@ use super::installed::{
 };
 use super::{
     Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, draining,
-    needs_stop, operators,
+    needs_stop, operators, receivers,
 };
-use crate::discovery::alerts;
 use crate::discovery::facts::{AllFacts, Data, Facts};
 use crate::error::{Error, Kind, Result};
 use crate::remote::diagnosis;
@@ -30,7 +29,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             check_data_dir(host, facts)?;
             host_plan = draining::plan_up(&request.desired, host, facts)?;
             host_plan.steps.extend((!is_claimed).then_some(Step::Claim));
-            host_plan.steps.extend(secrets_step(inventory, host, facts)?);
+            receivers::add_steps(&mut host_plan, inventory, host, facts)?;
+            ensure_data_dir_moves_alone(host, facts, &host_plan)?;
             operators::record_change(&mut host_plan, all_facts);
             Goal::Inventory
         }
@@ -77,6 +77,14 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
     let name = &host.name;
     let note = |problem| message!("{name} is not healthy: {problem}").about(name);
     let mut notes = Vec::from_iter(problem.filter(|_| host_plan.steps.is_empty()).map(note));
+    if matches!(request.operation, Operation::Reload) && receivers::await_deployment(host, facts) {
+        let up = Verb::Up.on(name);
+        notes.push(message!(
+            "{name} keeps its alert receivers until ",
+            up,
+            " applies `alertmanager_config`"
+        ));
+    }
     // `restart` never drains: it is how an operator closes all connections and stops all draining
     // processes.
     let is_deployment = host_plan.restarts() && !matches!(request.operation, Operation::Restart);
@@ -85,6 +93,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
         && let Err(why) = draining::keep_clients(&mut host_plan, facts)
     {
         notes.push(message!("restarting {name} closes its connections because {why}").about(name));
+        notes.extend(draining::notes(name, facts));
     }
     Ok(Plan {
         role: host.role(),
@@ -110,11 +119,15 @@ fn send_access(
     }
     let wanted = role::settings::settings_toml(inventory, host)?;
     let (_, access) = config::split_node_toml(&wanted);
-    host_plan.steps.extend(secrets_step(inventory, host, facts)?);
     if facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes())) {
         host_plan.steps.push(Step::WriteAccess { reloads: facts.service_status.is_some() });
     }
     host_plan.node_toml = facts.settings.clone() + access;
+    receivers::add_steps(host_plan, inventory, host, facts)?;
+    if receivers::await_deployment(host, facts) {
+        host_plan.steps.retain(|step| *step != Step::ChangeReceivers);
+        host_plan.node_toml = facts.settings.clone() + host_plan.access_toml();
+    }
     operators::record_change(host_plan, all_facts);
     Ok(())
 }
@@ -145,10 +158,31 @@ fn roll_back(host_plan: &mut HostPlan, all_facts: &AllFacts) -> Result<()> {
     Ok(())
 }
 
-fn secrets_step(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<Option<Step>> {
-    let differs =
-        host.monitor().is_some() && alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
-    Ok(differs.then_some(Step::WriteAlertSecrets))
+/// Fails if a plan gives a working service a new data directory together with a new release or
+/// other settings. The host cannot roll back to another data directory, so a failure would leave the
+/// service down.
+fn ensure_data_dir_moves_alone(host: &Host, facts: &Facts, plan: &HostPlan) -> Result<()> {
+    let is_working = facts.service_status.as_ref().is_some_and(|it| it.problem.is_none());
+    if !is_working || !facts.has_settings() || facts.has_data_dir_of(host) {
+        return Ok(());
+    }
+    let other_settings = |text: &str| {
+        let settings = config::split_node_toml(text).0;
+        let mut values = role::settings::named_values(settings).unwrap_or_default();
+        values.retain(|(name, _)| !["data_dir", "socket"].contains(name));
+        values
+    };
+    if other_settings(&facts.settings) == other_settings(&plan.node_toml)
+        && facts.active_release() == plan.release.as_ref().map(|release| release.name())
+    {
+        return Ok(());
+    }
+    Err(Error::new(
+        Kind::Guard,
+        "cannot change data_dir together with the release or other settings",
+    )
+    .because(format!("the {} could not be rolled back if it failed", host.role()))
+    .hint("apply the other changes with the previous data_dir first, then change data_dir"))
 }
 
 /// Returns true if the deploy directory belongs to this gateway or monitor, and false if it is
@@ -201,10 +235,18 @@ pub(super) fn risks(
         && stops
         && role::restart_disconnects(host.role(), facts.service_status.as_ref())
     {
-        risks.push(RiskKind::Disconnect.risk(
-            "restarts gateways that have clients, which closes their connections",
-            "stop the applications on a machine first, then select its gateway with `-n`",
-        ));
+        let remedy = if draining::is_at_limit(host_plan, facts) {
+            "to keep the other connections open, first restart the applications that are \
+             connected to the oldest draining process"
+        } else {
+            "to avoid errors in the applications, stop them first"
+        };
+        risks.push(
+            RiskKind::Disconnect.risk(
+                "restarts gateways that have clients, which closes their connections",
+                remedy,
+            ),
+        );
     }
     // Check the receivers directly instead of relying on the history, which has no entry for a
     // receiver set by the first `up` or by release 0.2.
@@ -234,7 +276,9 @@ fn serves_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
         (Some(status), _) => &status.nodes,
         // These operations deliberately point a stopped service at different nodes.
         (None, Operation::Member(_) | Operation::Restore { .. }) => return false,
-        (None, _) => &facts.configured_nodes,
+        (None, _) => {
+            &Vec::from_iter(facts.service_access.iter().flat_map(role::settings::nodes_in))
+        }
     };
     let is_used_by_service = |it: &Host| {
         node_addresses.contains(&it.client_endpoint())
@@ -258,7 +302,7 @@ impl Plan {
     }
 
     /// Removes a gateway's or monitor's start or restart from the plan. The service still receives
-    /// the release binary and the member list.
+    /// the release binary and the member list, but a monitor keeps its receivers.
     pub fn postpone_start(&mut self, all_facts: &AllFacts) {
         self.risks.retain(|risk| risk.kind.postponement_reason().is_none());
         for host in &mut self.hosts {
@@ -273,8 +317,7 @@ impl Plan {
             if host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. })) {
                 // The release is uploaded but not activated, so it must not appear in the history.
                 let release = host.release.take();
-                host.node_toml = all_facts[&host.id].settings.clone()
-                    + config::split_node_toml(&host.node_toml).1;
+                host.node_toml = all_facts[&host.id].settings.clone() + host.access_toml();
                 operators::record_change(host, all_facts);
                 host.release = release;
             }

@@ -77,6 +77,8 @@ pub enum Step {
     Restart { because: Vec<String>, keeps_clients: bool },
     /// Reboot a machine, and wait until its nodes have caught up. `machine` is the id of its first host.
     Reboot { machine: u32 },
+    /// Replace a monitor's alert receivers and their secrets, unless the monitor rejects them.
+    ChangeReceivers,
     /// Wait until the new node has caught up.
     CatchUp,
     /// Promote the learner to voter.
@@ -208,6 +210,10 @@ impl Step {
             }
             Step::WriteAlertSecrets => {
                 let text = "update the alert secrets";
+                describe(Update, text, text)
+            }
+            Step::ChangeReceivers => {
+                let text = "update the alert receivers and their secrets";
                 describe(Update, text, text)
             }
             Step::WriteAccess { reloads } => {
@@ -353,6 +359,7 @@ impl Step {
             Step::Upload { .. }
             | Step::SetUpSupervisor { .. }
             | Step::WriteAlertSecrets
+            | Step::ChangeReceivers
             | Step::WriteAccess { .. }
             | Step::SetUpBackups { .. }
             | Step::Format => true,

@@ -79,6 +79,22 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
             ..Access::default()
         },
     };
+    with_revision(access)
+}
+
+/// Returns a monitor's `access.toml` with the inventory's scrape targets and the alert destinations
+/// of `installed`.
+pub(crate) fn access_with_receivers_of(
+    inventory: &Inventory,
+    host: &Host,
+    installed: &Access,
+) -> Result<String> {
+    let Access { alertmanagers, receivers, .. } = installed.clone();
+    to_toml(&with_revision(Access { alertmanagers, receivers, ..access(inventory, host)? })?)
+}
+
+fn with_revision(mut access: Access) -> Result<Access> {
+    access.revision.clear();
     let revision = digest::name(&digest::of_bytes(to_toml(&access)?.as_bytes())).to_owned();
     Ok(Access { revision, ..access })
 }
@@ -91,9 +107,8 @@ pub fn scrape_target(host: &Host, address: String) -> ScrapeTarget {
 }
 
 /// Returns the node addresses in a service's `access.toml`.
-pub(crate) fn nodes_in(access_toml: &str) -> Vec<String> {
-    let Access { seeds, nodes, .. } = toml::from_str(access_toml).unwrap_or_default();
-    seeds.into_iter().chain(nodes.into_iter().map(|target| target.address)).collect()
+pub(crate) fn nodes_in(Access { seeds, nodes, .. }: &Access) -> Vec<String> {
+    seeds.iter().chain(nodes.iter().map(|target| &target.address)).cloned().collect()
 }
 
 /// The keys in [`named_values`] for the receivers that deliver alerts to a person.

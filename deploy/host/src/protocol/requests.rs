@@ -101,6 +101,32 @@ pub struct RunProbe {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FindProgram(pub String);
 
+/// Checks whether a monitor that is installed with `setup` could start Alertmanager with the file at
+/// `path`. Also works before the monitor is installed.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CheckAlertmanagerConfig {
+    pub path: String,
+    pub setup: Setup,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ConfigVerdict {
+    /// The monitor can read the file, and `amtool` accepts it or is not installed.
+    Usable,
+    /// The sandbox of the systemd unit hides `directory`, which contains the file.
+    Hidden {
+        directory: String,
+    },
+    Unreadable {
+        account: String,
+        why: String,
+    },
+    /// `amtool` rejects the file.
+    Invalid {
+        output: String,
+    },
+}
+
 /// Tries to connect to all targets concurrently.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Connect(pub Vec<Target>);
@@ -220,12 +246,12 @@ pub struct WriteAccess {
 pub struct WriteBackupJob {
     /// `None` disables backups.
     pub settings: Option<String>,
-    pub environment: BackupEnvironment,
+    pub environment: SecretsChange,
 }
 
-/// What to do with the file that holds the backup command's environment variables.
+/// What to do with a file of secret variables.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum BackupEnvironment {
+pub enum SecretsChange {
     Keep,
     Remove,
     Replace(Secret),
@@ -235,6 +261,14 @@ pub enum BackupEnvironment {
 /// automatically.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteAlertSecrets(pub Option<Secret>);
+
+/// Replaces a monitor's `access.toml` and its alert secrets together. Neither changes if the running
+/// monitor rejects them.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ChangeReceivers {
+    pub access: String,
+    pub secrets: SecretsChange,
+}
 
 /// A string that is redacted in logs and panic messages.
 #[derive(Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Preflight checks for the scheduled backup job.
 
 use hosts::{Backup, Inventory};
-use paxos_host::protocol::{BackupEnvironment, FindProgram};
+use paxos_host::protocol::{FindProgram, SecretsChange};
 
 use super::{Finding, Outcome};
 use crate::artifacts::backup_job;
@@ -39,5 +39,5 @@ fn missing_environment(backup: &Backup) -> Option<Finding> {
         "this machine cannot read {path}, so `up` will not update the variables on the hosts"
     );
     let finding = Finding::new("cluster", "backup", Outcome::Warn, message);
-    matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep)).then_some(finding)
+    matches!(backup_job::environment(backup), Ok(SecretsChange::Keep)).then_some(finding)
 }

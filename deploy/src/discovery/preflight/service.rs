@@ -27,7 +27,11 @@ pub async fn check_service(
     if let Some(monitor) = host.monitor() {
         findings.extend(check_packages(inventory, member, monitor).await?);
         let verdict = check_alerts(inventory, member, monitor, &inspection.facts).await;
-        let (result, message) = verdict.unwrap_or_else(|error| (Outcome::Fail, error.to_string()));
+        let describe = |error: Error| match error.hints.is_empty() {
+            true => error.to_string(),
+            false => format!("{error}; {}", error.advice()),
+        };
+        let (result, message) = verdict.unwrap_or_else(|error| (Outcome::Fail, describe(error)));
         findings.push(Finding::new(&host.name, "alerts", result, message));
     }
     findings.push(check_firewalls(inventory, member).await?);
@@ -118,7 +122,7 @@ async fn check_alerts(
     // These three calls are made only for their errors.
     role::settings::access(inventory, &member.host)?;
     alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
-    alerts::check_custom_config(member, facts).await?;
+    alerts::check_custom_config(inventory, member).await?;
     let reported = facts.service_status.as_ref().and_then(|status| status.alerts.as_ref());
     // Failing alert deliveries are only a warning. A failure would stop
     // `paxosctl check && paxosctl up` before `up` could repair them.

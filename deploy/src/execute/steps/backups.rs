@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use api::backup_job::{FailureKind, Report};
 use api::messages::{Message, Verb, message};
-use paxos_host::protocol::{BackupEnvironment, Boot, WriteBackupJob};
+use paxos_host::protocol::{Boot, SecretsChange, WriteBackupJob};
 
 use crate::artifacts::{backup_job, render};
 use crate::digest;
@@ -32,7 +32,7 @@ async fn write_settings(run: &Run<'_>, member: &Member, test_id: Option<String>)
     let backup = run.inventory.backup.as_ref();
     let request = WriteBackupJob {
         settings: backup.map(|backup| backup_job::settings(backup, test_id)),
-        environment: backup.map_or(Ok(BackupEnvironment::Remove), backup_job::environment)?,
+        environment: backup.map_or(Ok(SecretsChange::Remove), backup_job::environment)?,
     };
     member.call("write the backup settings", request).await
 }

@@ -63,7 +63,7 @@ async fn write_settings(member: &Member, plan: &HostPlan) -> Result<()> {
 }
 
 pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool) -> Result<()> {
-    let (_, text) = config::split_node_toml(&plan.node_toml);
+    let text = plan.access_toml();
     let action = if reloads { "reload the settings" } else { "write the access settings" };
     member.call(action, WriteAccess { text: text.to_owned(), reloads }).await
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::messages::{Verb, message};
-use paxos_host::protocol::{TextFile, WriteAlertSecrets};
+use paxos_host::protocol::{ChangeReceivers, SecretsChange, TextFile, WriteAlertSecrets};
 
 use super::exit::unexpected_exit_error;
 use crate::discovery::alerts::{self, WantedSecrets};
@@ -38,6 +38,20 @@ pub(crate) async fn write_alert_secrets(
         }
         WantedSecrets::Unknown(error) => Err(error),
     }
+}
+
+pub(crate) async fn change_receivers(
+    run: &Run<'_>,
+    member: &Member,
+    plan: &HostPlan,
+) -> Result<()> {
+    let secrets = match alerts::wanted_secrets(&run.inventory.monitoring.alerts)? {
+        WantedSecrets::Known(Some(secrets)) => SecretsChange::Replace(secrets),
+        WantedSecrets::Known(None) => SecretsChange::Remove,
+        WantedSecrets::Unknown(_) => SecretsChange::Keep,
+    };
+    let access = config::split_node_toml(&plan.node_toml).1.to_owned();
+    member.call("change the alert receivers", ChangeReceivers { access, secrets }).await
 }
 
 /// Waits until the gateway or monitor has reported no problems for `steady_for`.
