@@ -2,6 +2,7 @@
 //! Grafana is a stub.
 
 mod alerts;
+mod changes;
 pub(super) mod inbox;
 mod long_runs;
 pub(super) mod system;
@@ -265,6 +266,10 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.write_inventory(&[2], &gateway);
     system.ctl("up -n gw --yes").expect(0).prints("without closing connections");
     until("the socket is closed", || !system.socket_responds("n3"));
+    // A new port needs a restart, which is postponed while the gateway has a client.
+    system.write_inventory(&[2], &format!("{gateway}http_port = 7390\n"));
+    let output = system.ctl("up --yes").expect(9).prints(" old) has 1 client: ");
+    output.prints("done, except on gw").prints("up -n gw --allow disconnect");
 
     system.head = system.head.replace("first.", "second.");
     system.write_inventory(&[2], &gateway);

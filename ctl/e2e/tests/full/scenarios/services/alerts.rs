@@ -69,7 +69,7 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     assert_eq!(system.sh("n1", "grep -rIl unr3lated /opt /var/lib || true"), "");
 
     write_secrets(&web.to_string());
-    system.ctl("up --yes -o json").expect(0).prints("write_alert_secrets").never_prints("s3cret");
+    system.ctl("up --yes -o json").expect(0).prints("change_receivers").never_prints("s3cret");
     system
         .ctl("monitor test-alert")
         .expect(0)

@@ -39,10 +39,13 @@ mod long_runs {
         // `busy` explicitly in that case.
         let up = if is_from_0_2 { "up --yes" } else { "up --yes -n n1,n2,n3,idle,monitor" };
 
+        // An `up` that postpones the upgrade of `busy` is partly done.
+        let code = if is_from_0_2 { 9 } else { 0 };
+
         system.with_queue([BUSY, BUSY], || {
             installation.await_clients([2, 0]);
-            system.ctl(up).expect(0).prints(warning);
-            system.ctl(up).expect(0).prints("No changes. ").never_prints(" started ");
+            system.ctl(up).expect(code).prints(warning);
+            system.ctl(up).expect(code).prints("No changes. ").never_prints(" started ");
             installation.check("Upgraded", &[BUSY]);
 
             system.ctl("rollback --yes").expect(0);
@@ -51,7 +54,7 @@ mod long_runs {
             installation.check("AllRolledBack", &HOSTS);
 
             installation.await_clients([2, 0]);
-            system.ctl(&format!("{up} --allow undo-rollback")).expect(0);
+            system.ctl(&format!("{up} --allow undo-rollback")).expect(code);
             system.ctl("up --finish --yes").expect(0);
             installation.check("Finished", &[BUSY]);
         });
