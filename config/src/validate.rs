@@ -72,19 +72,28 @@ pub fn endpoint(text: &str) -> Parsed<String> {
     accept(text, is_valid, "use a host and a port, such as \"10.0.0.11:7380\"")
 }
 
-/// Parses a duration such as `250ms`, `1.5s`, `2m` or `1h`.
+/// Parses a duration such as `250ms`, `1.5s`, `2m`, `1d` or `4h12m`. A day is 24 hours.
 pub fn duration(text: &str) -> Parsed<Duration> {
-    let unit_at = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let number: f64 = number.parse().map_err(|_| "use a number and a unit, such as `30s`")?;
-    let seconds = match unit {
-        "ms" => number / 1_000.0,
-        "s" => number,
-        "m" => number * 60.0,
-        "h" => number * 3_600.0,
-        "" => return Err(format!("`{text}` has no unit: use `{text}s` or `{text}m`")),
-        _ => return Err(format!("unknown unit `{unit}`: use ms, s, m or h")),
-    };
+    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
+    let (mut seconds, mut rest) = (0.0, text);
+    loop {
+        let (number, after) = rest.split_at(rest.find(|c| !is_numeric(c)).unwrap_or(rest.len()));
+        let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
+        let value: f64 = number.parse().map_err(|_| "use a number and a unit, such as `30s`")?;
+        seconds += match unit {
+            "ms" => value / 1_000.0,
+            "s" => value,
+            "m" => value * 60.0,
+            "h" => value * 3_600.0,
+            "d" => value * 86_400.0,
+            "" => return Err(format!("`{number}` has no unit: use `{text}s` or `{text}m`")),
+            _ => return Err(format!("unknown unit `{unit}`: use ms, s, m, h or d")),
+        };
+        if after.is_empty() {
+            break;
+        }
+        rest = after;
+    }
     match Duration::try_from_secs_f64(seconds) {
         Ok(Duration::ZERO) => Err("a duration must be greater than zero".to_owned()),
         Ok(duration) => Ok(duration),
@@ -161,8 +170,25 @@ mod tests {
         assert_eq!(duration("1.5m"), Ok(Duration::from_secs(90)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
         assert!(duration("30").unwrap_err().contains("no unit"));
-        assert!(duration("3d").unwrap_err().contains("unknown unit"));
+        assert!(duration("3w").unwrap_err().contains("unknown unit"));
         for text in ["5", "s", "5 s", "0s", "1.5.2s", "-1s", "99999999999999999999s"] {
+            assert!(duration(text).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn days_and_the_compound_durations_that_paxosctl_prints_are_accepted() {
+        for (text, seconds) in [
+            ("1d", 86_400),
+            ("0.5d", 43_200),
+            ("2d2h", 180_000),
+            ("1d0h", 86_400),
+            ("4h12m", 15_120),
+            ("1m0s", 60),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
+        for text in ["", "d", "0d0h", "1h30", "1h 30m", "1h-30m", "1hm", "2026-01-02T03:04:05Z"] {
             assert!(duration(text).is_err(), "{text:?}");
         }
     }

@@ -67,7 +67,7 @@ fn since_accepts_durations_and_timestamps_and_reports_omitted_lines() {
         let output = since(time, "2").expect(0).never_prints("more lines");
         assert_eq!(Vec::from_iter(output.stdout.lines()), all[1..], "{time}");
     }
-    for time in ["1h", &format!("{words}+0100 CET")] {
+    for time in ["1h", "1d", "2d2h", &format!("{words}+0100 CET")] {
         let output = since(time, "1").expect(0).prints("n1 has more lines since that time");
         assert_eq!(output.stdout.trim_end(), all[2]);
     }
