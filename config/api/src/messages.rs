@@ -40,7 +40,8 @@ verbs! {
     Rollback: "rollback", "";
     Destroy: "destroy", "";
     Logs: "logs", "";
-    CorruptionLogs: "logs", "--grep corrupt";
+    // Nodes of release 0.3 call corruption "damage".
+    CorruptionLogs: "logs", "--grep corrupt --grep damage";
     Exec: "exec", "--";
     MemberAdd: "member add", "";
     MemberPromote: "member promote", "";

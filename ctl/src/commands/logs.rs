@@ -24,16 +24,17 @@ pub struct Args {
     /// [default: 50, or 10000 with --since].
     #[arg(long, value_name = "N")]
     lines: Option<usize>,
-    /// Show lines newer than a duration, such as 15m, or a timestamp, such as 2026-01-02T03:04:05Z.
-    /// Prints a warning if some of those lines are missing.
+    /// Show lines newer than a duration, such as 15m or 2d, or a timestamp, such as
+    /// 2026-01-02T03:04:05Z. Prints a warning if some of those lines are missing.
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<SystemTime>,
     /// Keep printing new lines until Ctrl-C.
     #[arg(short, long)]
     follow: bool,
-    /// Show only lines that contain this text.
+    /// Show only lines that contain this text. If repeated, show lines that contain any of the
+    /// texts.
     #[arg(long, value_name = "TEXT")]
-    grep: Option<String>,
+    grep: Vec<String>,
 }
 
 impl Args {
@@ -76,7 +77,7 @@ fn parse_since(text: &str) -> Result<SystemTime, &'static str> {
     let time = match cli::duration(text) {
         Ok(ago) => now.checked_sub(ago).unwrap_or(UNIX_EPOCH),
         Err(_) => date::parse(text).ok_or(
-            "expected a duration such as 15m or 48h, or a timestamp with a time zone, such as \
+            "expected a duration such as 15m or 2d, or a timestamp with a time zone, such as \
              2026-01-02T03:04:05Z",
         )?,
     };

@@ -32,7 +32,7 @@ pub(crate) fn send(
     send: SendData<'_>,
     should_stop: impl Fn() -> bool,
 ) -> Result<()> {
-    let grep = request.grep.as_deref().unwrap_or_default();
+    let grep = &request.grep;
     let mut reader = Reader { data, tails: BTreeMap::new() };
     let mut selection = Selection { count: request.lines, grep, since: request.since };
     // Report dropped lines as a gap only if `since` is set. Otherwise the user asked for just the
@@ -141,7 +141,7 @@ mod tests {
     fn newest(directory: &tempfile::TempDir, lines: usize, grep: &str) -> String {
         read(
             directory,
-            ReadLogs { lines, grep: Some(grep.to_owned()), ..ReadLogs::default() },
+            ReadLogs { lines, grep: vec![grep.to_owned()], ..ReadLogs::default() },
             || true,
         )
     }
@@ -158,6 +158,14 @@ mod tests {
     fn output_before_the_last_start_is_shown() {
         let directory = dir_with(&[("node.out", "started again\n"), ("node.out.1", "a panic\n")]);
         assert_eq!(newest(&directory, 50, ""), "a panic\nstarted again\n");
+    }
+
+    #[test]
+    fn line_with_any_of_several_texts_is_shown() {
+        let directory = dir_with(&[("1.log", "a file is damaged\nleading\na file is corrupt\n")]);
+        let grep = vec!["corrupt".to_owned(), "damage".to_owned()];
+        let request = ReadLogs { lines: 9, grep, ..ReadLogs::default() };
+        assert_eq!(read(&directory, request, || true), "a file is damaged\na file is corrupt\n");
     }
 
     #[test]

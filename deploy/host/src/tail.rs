@@ -10,11 +10,12 @@ const LINE_BYTES_MAX: u64 = 16 << 10;
 /// A file's mtime may be this much earlier than the timestamp of its last line.
 const MTIME_TOLERANCE: Duration = Duration::from_secs(2);
 
-/// The last `count` lines that contain `grep` and are not older than `since`.
+/// The last `count` lines that match `grep` and are not older than `since`.
 #[derive(Clone, Copy)]
 pub struct Selection<'a> {
     pub count: usize,
-    pub grep: &'a str,
+    /// A line must contain one of these strings, unless there are none.
+    pub grep: &'a [String],
     pub since: Option<SystemTime>,
 }
 
@@ -78,7 +79,8 @@ impl Tail {
                 // was set back.
                 since = None;
             }
-            if !text.is_empty() && text.contains(grep) {
+            let matches = grep.is_empty() || grep.iter().any(|it| text.contains(it));
+            if !text.is_empty() && matches {
                 lines.push_back(text.to_owned());
             }
             if lines.len() > count {

@@ -28,7 +28,7 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
         Ok(NodeLog { node, tail: Tail::new(file), time: String::new() })
     };
     let mut logs = nodes.into_iter().map(open).collect::<Result<Vec<NodeLog>>>()?;
-    let grep = args.grep.as_deref().unwrap_or_default();
+    let grep = &args.grep;
     let mut selection = Selection { count: args.line_limit(), grep, since: args.since };
     loop {
         let (mut lines, mut warnings) = (Vec::new(), Vec::new());

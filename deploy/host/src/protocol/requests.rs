@@ -60,8 +60,8 @@ pub struct ReadAudit {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ReadLogs {
     pub lines: usize,
-    /// Select only lines that contain this string.
-    pub grep: Option<String>,
+    /// Select only lines that contain one of these strings. If empty, select all lines.
+    pub grep: Vec<String>,
     /// Keep streaming new lines until the connection closes.
     pub follows: bool,
     /// Select only lines written at or after this time.
