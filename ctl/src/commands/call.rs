@@ -1,6 +1,7 @@
 //! A Redis client for machines without redis-cli. It tries the nodes in order, and follows a
 //! redirect (the `redirect` setting) only to an address in the inventory.
 
+use deploy::discovery::preflight::{self, Obstacle};
 use std::time::Duration;
 
 use api::format::sanitize_text;
@@ -147,13 +148,22 @@ impl Cluster {
 /// client ports of `target`. In that case no node was contacted, so the cluster may be healthy.
 async fn diagnose_blocked_ports(error: Error, target: &Target) -> Error {
     let addresses = target.nodes.iter().map(|address| target.route(address).to_owned());
-    if !deploy::discovery::preflight::are_blocked(addresses.collect()).await {
+    let Some(obstacle) = preflight::obstacle_from_here(addresses.collect()).await else {
         return error;
-    }
+    };
+    let suspect = match obstacle {
+        Obstacle::Unresolved => "which host names cannot be resolved",
+        _ => "whether a firewall blocks the client ports",
+    };
     Error { kind: Kind::Unknown, ..error }
-        .because("no client port is reachable from here, but the cluster may still be healthy")
-        .and_hint("`paxosctl check` shows whether a firewall blocks the client ports. This command connects \
-             directly, never through ssh or a jump host")
+        .because(format!(
+            "no client port is reachable from here ({}), but the cluster may still be healthy",
+            obstacle.symptom()
+        ))
+        .and_hint(format!(
+            "`paxosctl check` shows {suspect}. This command connects directly, never through ssh \
+             or a jump host"
+        ))
 }
 
 /// Rejects `AUTH` and `HELLO … AUTH`, because their password would be exposed as a command-line

@@ -95,8 +95,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     findings
         .extend(fleet.unreachable.iter().map(|error| unreachable_finding(error, Outcome::Fail)));
     let mut host_count = fleet.members.len();
-    let check =
-        async |host: &Host| preflight::check_service(&inventory, &architectures, host).await;
+    let check = async |host: &Host| {
+        preflight::check_service(&inventory, &architectures, &facts, host).await
+    };
     for found in deploy::remote::fleet::in_parallel(service_hosts, parallel, check).await {
         host_count += usize::from(found.is_ok());
         // An unreachable gateway or monitor is only a warning, unless no nodes are being checked.

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
+use deploy::remote::ssh::resolve_alias;
 use hosts::SshAddress;
 
 use crate::cluster::{parse_ssh_address, random_hex};
@@ -18,7 +19,8 @@ const TEMPLATE: &str = include_str!("init.toml");
 /// Example: paxosctl init 10.0.0.11 10.0.0.12 ops@10.0.0.13:8022 > mine.toml
 #[derive(Debug, Default, clap::Args)]
 pub struct Args {
-    /// ssh addresses of the hosts: `[USER@]HOST[:PORT]`.
+    /// ssh addresses of the hosts: `[USER@]HOST[:PORT]`. If HOST is an alias in ~/.ssh/config, the
+    /// other hosts connect to its `HostName`.
     #[arg(required_unless_present = "from", value_name = "HOST")]
     hosts: Vec<String>,
     /// Application machine to install a gateway on. Can be repeated.
@@ -45,7 +47,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if !args.from.is_empty() {
         return saved::print(&args.from, args.identity_file.as_deref(), context).await;
     }
-    let text = render(&args)?;
+    let text = render(&args, &resolve_aliases(&args).await?)?;
     let inventory = hosts::parse(&text, "the new inventory", Path::new("."));
     let inventory = inventory.map_err(|problems| {
         context.ui.say_lines(problems.to_string());
@@ -65,8 +67,34 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
+/// Maps each host argument that is an ssh alias to its real host name.
+type Aliases<'a> = BTreeMap<&'a str, String>;
+
+async fn resolve_aliases(args: &Args) -> Result<Aliases<'_>> {
+    let mut aliases = Aliases::new();
+    for input in args.hosts.iter().chain(&args.gateway).chain(&args.monitor) {
+        if let Some(name) = resolve_alias(parse_ssh_address(input)?).await {
+            aliases.insert(input, name);
+        }
+    }
+    Ok(aliases)
+}
+
+struct NewHost<'a> {
+    ssh: SshAddress<'a>,
+    /// The address for the other hosts, which do not have the operator's ssh configuration.
+    advertise: &'a str,
+}
+
+impl<'a> NewHost<'a> {
+    fn parse(input: &'a str, aliases: &'a Aliases<'_>) -> Result<NewHost<'a>> {
+        let ssh = parse_ssh_address(input)?;
+        Ok(NewHost { ssh, advertise: aliases.get(input).map_or(ssh.address, String::as_str) })
+    }
+}
+
 /// Returns the text of the new inventory.
-fn render(args: &Args) -> Result<String> {
+fn render(args: &Args, aliases: &Aliases<'_>) -> Result<String> {
     let identity_file = match &args.identity_file {
         Some(file) => {
             let action = "find the identity file";
@@ -78,21 +106,23 @@ fn render(args: &Args) -> Result<String> {
     let mut host_tables = String::new();
     let mut last_index_by_address: BTreeMap<&str, u32> = BTreeMap::new();
     for (id, input) in (1u32..).zip(&args.hosts) {
-        let host = parse_ssh_address(input)?;
-        let index_on_machine =
-            last_index_by_address.entry(host.address).and_modify(|count| *count += 1).or_insert(0);
+        let host = NewHost::parse(input, aliases)?;
+        let index_on_machine = last_index_by_address
+            .entry(host.advertise)
+            .and_modify(|count| *count += 1)
+            .or_insert(0);
         host_tables += &node_toml(id, &host, *index_on_machine);
     }
     for input in &args.gateway {
-        let host = parse_ssh_address(input)?;
+        let host = NewHost::parse(input, aliases)?;
         host_tables += &format!("\n[[gateway]]\n{}", address_and_ssh_lines(&host));
-        if last_index_by_address.contains_key(host.address) {
+        if last_index_by_address.contains_key(host.advertise) {
             host_tables +=
                 "client_port = 7382               # the node on this machine has port 6379\n";
         }
     }
     if let Some(input) = &args.monitor {
-        host_tables += &monitor_toml(&parse_ssh_address(input)?);
+        host_tables += &monitor_toml(&NewHost::parse(input, aliases)?);
     }
     let random = random_hex(4)?;
     let name = args.name.clone().unwrap_or_else(|| format!("cluster-{random}"));
@@ -105,7 +135,7 @@ fn render(args: &Args) -> Result<String> {
 
 /// Returns the inventory lines for a node. `nth` is the number of earlier nodes on the same
 /// machine. If it is not zero, the node gets its own ports and directories.
-fn node_toml(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
+fn node_toml(id: u32, host: &NewHost<'_>, nth: u32) -> String {
     let mut text =
         format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", address_and_ssh_lines(host));
     if nth > 0 {
@@ -120,15 +150,18 @@ fn node_toml(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
 
 /// Returns the inventory lines for the monitor. If its address is a host name, `advertise` is set
 /// to the resolved IP address.
-fn monitor_toml(host: &SshAddress<'_>) -> String {
-    let mut text = format!("\n[monitoring.host]\n{}", address_and_ssh_lines(host));
-    if host.address.parse::<IpAddr>().is_err()
-        && let Some(found) = (host.address, 0).to_socket_addrs().into_iter().flatten().min()
-    {
-        text += &format!(
-            "advertise = \"{}\"   # the nodes let this address scrape their metrics\n",
-            found.ip()
-        );
+fn monitor_toml(host: &NewHost<'_>) -> String {
+    let found = (host.advertise, 0).to_socket_addrs().into_iter().flatten().min();
+    let mut text = "\n[monitoring.host]\n".to_owned();
+    match found.filter(|_| host.advertise.parse::<IpAddr>().is_err()) {
+        Some(found) => {
+            text += &address_and_ssh_lines(&NewHost { advertise: host.ssh.address, ..*host });
+            text += &format!(
+                "advertise = \"{}\"   # the nodes let this address scrape their metrics\n",
+                found.ip()
+            );
+        }
+        None => text += &address_and_ssh_lines(host),
     }
     text + "\n# Alert receivers: a webhook, Slack or email. `paxosctl monitor test-alert` tests them.\n\
             # [monitoring.alerts]\n\
@@ -136,10 +169,14 @@ fn monitor_toml(host: &SshAddress<'_>) -> String {
             # environment = \"~/.config/paxos/alerts.env\"   # contains the line SLACK_URL='https://...'\n"
 }
 
-fn address_and_ssh_lines(host: &SshAddress<'_>) -> String {
-    let mut text = format!("address = {}\n", toml_string(host.address));
-    let user = host.user.map(|user| format!("user = {}", toml_string(user)));
-    let port = host.port.map(|port| format!("port = {port}"));
+fn address_and_ssh_lines(host: &NewHost<'_>) -> String {
+    let mut text = format!("address = {}\n", toml_string(host.ssh.address));
+    if host.advertise != host.ssh.address {
+        let advertise = toml_string(host.advertise);
+        text += &format!("advertise = {advertise}   # for the other hosts; from `ssh -G`\n");
+    }
+    let user = host.ssh.user.map(|user| format!("user = {}", toml_string(user)));
+    let port = host.ssh.port.map(|port| format!("port = {port}"));
     let ssh: Vec<String> = user.into_iter().chain(port).collect();
     if !ssh.is_empty() {
         text += &format!("ssh = {{ {} }}\n", ssh.join(", "));
@@ -157,7 +194,7 @@ mod tests {
 
     fn written(hosts: &[&str]) -> String {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        render(&Args { hosts, ..Args::default() }).unwrap()
+        render(&Args { hosts, ..Args::default() }, &Aliases::new()).unwrap()
     }
 
     fn read(text: &str) -> hosts::Inventory {
@@ -189,6 +226,16 @@ mod tests {
         let inventory = read(&written(&["10.0.0.1", "10.0.0.1", "10.0.0.1"]));
         let ports: Vec<u16> = inventory.hosts.iter().map(|host| host.client_port).collect();
         assert_eq!(ports, [6379, 6389, 6399]);
+    }
+
+    #[test]
+    fn aliases_of_one_machine_get_different_ports() {
+        let (hosts, gateway) = (vec!["a".into(), "b".into()], vec!["c".into()]);
+        let aliases = Aliases::from(["a", "b", "c"].map(|alias| (alias, "10.0.0.1".to_owned())));
+        let inventory =
+            read(&render(&Args { hosts, gateway, ..Args::default() }, &aliases).unwrap());
+        let endpoints = Vec::from_iter(inventory.all_hosts().map(hosts::Host::client_endpoint));
+        assert_eq!(endpoints, ["10.0.0.1:6379", "10.0.0.1:6389", "10.0.0.1:7382"]);
     }
 
     #[test]

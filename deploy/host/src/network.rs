@@ -21,20 +21,20 @@ const LISTENING: &str = "0A";
 pub fn connect_all(targets: &[Target]) -> Vec<Connection> {
     std::thread::scope(|scope| {
         let threads = Vec::from_iter(targets.iter().map(|target| scope.spawn(|| connect(target))));
-        threads.into_iter().map(|thread| thread.join().unwrap_or(Connection::Blocked)).collect()
+        threads.into_iter().map(|thread| thread.join().unwrap_or(Connection::TimedOut)).collect()
     })
 }
 
 /// Tries each of the target's addresses and returns the best outcome.
 fn connect(target: &Target) -> Connection {
-    let mut best = Connection::Blocked;
+    let mut best = Connection::Unresolved;
     // A name may resolve to several addresses. An accepted connection takes precedence over a
-    // refused one.
+    // refused one, and a refused one over any other failure.
     for address in target.address.to_socket_addrs().into_iter().flatten().take(ADDRESSES_MAX) {
         match connect_to(address, target) {
             accepted @ Connection::Accepted { .. } => return accepted,
-            refused @ Connection::Refused { .. } => best = refused,
-            Connection::Blocked => {}
+            _ if matches!(best, Connection::Refused { .. }) => {}
+            failed => best = failed,
         }
     }
     best
@@ -49,7 +49,8 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
         stream = match TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT) {
             Ok(stream) => Some(stream),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => None,
-            Err(_) => return Connection::Blocked,
+            Err(error) if error.kind() == ErrorKind::TimedOut => return Connection::TimedOut,
+            Err(_) => return Connection::NoRoute,
         };
         took_us = took_us.min(started_at.elapsed().as_micros() as u64);
     }

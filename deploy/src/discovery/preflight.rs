@@ -5,6 +5,7 @@
 mod backups;
 mod connectivity;
 mod evaluate;
+mod obstacle;
 mod service;
 
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,8 +18,9 @@ use crate::discovery::facts::{self, AllFacts, Facts};
 use crate::error::Result;
 use crate::remote::fleet::{Fleet, Member};
 
-pub use connectivity::are_blocked;
+pub use connectivity::obstacle_from_here;
 pub(crate) use connectivity::{blocked_peer_ports, connect_from_here};
+pub use obstacle::Obstacle;
 pub use service::{check_service, ensure_ports_available};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

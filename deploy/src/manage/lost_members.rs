@@ -310,7 +310,7 @@ fn to_probe_results(
         let response = match connection {
             Connection::Accepted { response, .. } => Some(response.clone()),
             Connection::Refused { .. } => None,
-            Connection::Blocked => return None,
+            Connection::TimedOut | Connection::NoRoute | Connection::Unresolved => return None,
         };
         Some(ProbeResult { prober: prober.to_owned(), address: target.address.clone(), response })
     };
@@ -446,6 +446,6 @@ mod tests {
         let reports = to_probe_results("n1", &targets, &connect_from_here(targets.to_vec()).await);
         let responses = Vec::from_iter(reports.into_iter().map(|report| report.response));
         assert_eq!(responses, [Some(http_response), None]);
-        assert_eq!(to_probe_results("n1", &targets, &[Connection::Blocked]), []);
+        assert_eq!(to_probe_results("n1", &targets, &[Connection::TimedOut]), []);
     }
 }

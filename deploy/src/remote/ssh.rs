@@ -23,6 +23,7 @@ pub mod sudo;
 mod text;
 
 pub(crate) use configuration::direct_address;
+pub use configuration::resolve_alias;
 pub use destination::Destination;
 pub use hosts::{HostKeys, Ssh};
 pub use paxos_host::site::Privileges;

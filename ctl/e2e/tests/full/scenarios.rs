@@ -33,6 +33,7 @@ mod services;
 mod short_outages;
 mod skip;
 mod slow_link;
+mod ssh_aliases;
 mod ssh_logins;
 mod stale_disks;
 mod status;

@@ -454,8 +454,13 @@ pub enum Connection {
     Refused {
         took_us: u64,
     },
-    /// No response. A dead host and a firewall are indistinguishable.
-    Blocked,
+    /// No response. A dead host and a firewall that drops packets are indistinguishable.
+    TimedOut,
+    /// The kernel or a router reported that the address is unreachable. A dead host in the same
+    /// network and a firewall that rejects packets also cause this.
+    NoRoute,
+    /// The host name does not resolve to any address.
+    Unresolved,
 }
 
 /// The `paxosctl` command that holds the operator lock.

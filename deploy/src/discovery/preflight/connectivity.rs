@@ -1,10 +1,6 @@
-//! Detects firewalls. Each host probes the ports of all other hosts, and this machine probes the
-//! client and HTTP ports over the same routes that other commands use. The check opens no ports, so
-//! it works whether or not the nodes are running.
-//!
-//! A port is blocked if a connection attempt gets no response. A refused connection indicates a
-//! firewall only if a process is listening on the port, because a closed port also refuses
-//! connections.
+//! Detects unreachable ports. Each host probes the ports of all other hosts, and this machine probes
+//! the client and HTTP ports over the same routes that other commands use. The check opens no ports,
+//! so it works whether or not the nodes are running.
 
 use std::net::SocketAddr;
 
@@ -14,19 +10,12 @@ use hosts::{ConfigChoice, Host, Inventory, endpoint};
 use paxos_host::network::connect_all;
 use paxos_host::protocol::{Connect, Connection, Target};
 
-use super::{Finding, Outcome, SAMPLES};
+use super::{Finding, Obstacle, Outcome, SAMPLES};
 use crate::error::Result;
 use crate::remote::fleet::{Fleet, Member};
 use crate::remote::route::{Port, Routes};
 
 const RTT_WARN_MS: f64 = 20.0;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PortState {
-    Open,
-    Closed,
-    Blocked,
-}
 
 /// The result of connecting to one port.
 #[derive(Clone, Debug)]
@@ -36,7 +25,7 @@ struct Attempt {
     /// The id of the target host.
     to: u32,
     port: u16,
-    state: PortState,
+    obstacle: Option<Obstacle>,
     took_ms: Option<f64>,
 }
 
@@ -47,9 +36,9 @@ struct LocalAttempt {
     port: Port,
     /// The `host:port` that this machine connects to.
     address: String,
-    state: PortState,
+    obstacle: Option<Obstacle>,
     /// The result of connecting to the host's `advertise` address, which may differ from `address`.
-    advertised: PortState,
+    advertised: Option<Obstacle>,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +47,8 @@ struct Network {
     /// The host id and port number of each port on which a process is listening.
     listeners: Vec<(u32, u16)>,
     from_here: Vec<LocalAttempt>,
+    /// The ids of the hosts that `paxosctl` is connected to. Any other host may be down.
+    connected: Vec<u32>,
     /// One warning for each host that could not probe the other hosts.
     probe_failures: Vec<Finding>,
 }
@@ -74,8 +65,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
     let is_wan = inventory.cluster.config == ConfigChoice::Preset("wan".to_owned());
     findings.extend(network.check_round_trips(&targets, is_wan));
     for host in targets {
-        findings.extend(network.check_peer_port(host));
-        findings.extend(network.check_public_ports(host));
+        findings.extend(network.check_host(host));
     }
     findings
 }
@@ -85,16 +75,16 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
 pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let targets = targets(inventory, fleet);
     let network = probe_from_hosts(&targets, fleet).await;
-    targets.into_iter().filter_map(|host| network.check_peer_port(host)).collect()
+    targets.into_iter().flat_map(|host| network.check_peer_port(host)).collect()
 }
 
-/// Returns true if none of the `addresses` accepts a connection from this machine, and at least one
-/// does not respond at all.
-pub async fn are_blocked(addresses: Vec<String>) -> bool {
+/// Returns why this machine can reach none of the `addresses`. Returns `None` if one of them accepts
+/// a connection, or if all refuse it, as hosts whose nodes are down do.
+pub async fn obstacle_from_here(addresses: Vec<String>) -> Option<Obstacle> {
     let targets = addresses.into_iter().map(|address| target(address, 1)).collect();
     let connections = connect_from_here(targets).await;
-    let states = Vec::from_iter(connections.iter().map(PortState::of));
-    states.contains(&PortState::Blocked) && !states.contains(&PortState::Open)
+    let obstacles: Vec<Obstacle> = connections.iter().map(Obstacle::of).collect::<Option<_>>()?;
+    obstacles.into_iter().filter(|obstacle| *obstacle != Obstacle::Refused).min()
 }
 
 pub(crate) async fn connect_from_here(targets: Vec<Target>) -> Vec<Connection> {
@@ -117,7 +107,8 @@ fn targets<'a>(inventory: &'a Inventory, fleet: &Fleet) -> Vec<&'a Host> {
 
 /// Asks each connected host to probe the ports of `targets`, and merges the results.
 async fn probe_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
-    let mut network = Network::default();
+    let connected = fleet.members.iter().map(|member| member.host.id).collect();
+    let mut network = Network { connected, ..Network::default() };
     for (member, outcome) in
         fleet.each(|_| true, async |member| probe_from(&member, targets).await).await
     {
@@ -173,22 +164,12 @@ async fn probe_from_here(inventory: &Inventory, fleet: &Fleet, port: Port) -> Ve
         addresses.dedup();
         let connections =
             connect_from_here(addresses.into_iter().map(|it| target(it, 1)).collect()).await;
-        let state = PortState::of(&connections[0]);
-        let advertised = connections.get(1).map_or(state, PortState::of);
-        LocalAttempt { to: host.id, port, address, state, advertised }
+        let obstacle = Obstacle::of(&connections[0]);
+        let advertised = connections.get(1).map_or(obstacle, Obstacle::of);
+        LocalAttempt { to: host.id, port, address, obstacle, advertised }
     };
     let hosts = fleet.members.iter().map(|member| &*member.host);
     join_all(hosts.map(&attempt)).await
-}
-
-impl PortState {
-    fn of(connection: &Connection) -> PortState {
-        match connection {
-            Connection::Accepted { .. } => PortState::Open,
-            Connection::Refused { .. } => PortState::Closed,
-            Connection::Blocked => PortState::Blocked,
-        }
-    }
 }
 
 impl Attempt {
@@ -197,13 +178,13 @@ impl Attempt {
             Connection::Accepted { took_us, .. } | Connection::Refused { took_us } => {
                 Some(*took_us as f64 / 1_000.0)
             }
-            Connection::Blocked => None,
+            Connection::TimedOut | Connection::NoRoute | Connection::Unresolved => None,
         };
         Attempt {
             from: from.to_owned(),
             to: to.id,
             port,
-            state: PortState::of(connection),
+            obstacle: Obstacle::of(connection),
             took_ms,
         }
     }
@@ -228,21 +209,17 @@ fn describe_sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
 }
 
 impl Network {
-    /// Returns true if the connection attempt got through any firewalls. A refused connection
-    /// counts as getting through if nothing is listening on the port.
-    fn has_reached(&self, host: &Host, port: u16, state: PortState) -> bool {
-        match state {
-            PortState::Open => true,
-            PortState::Closed => !self.listeners.contains(&(host.id, port)),
-            PortState::Blocked => false,
-        }
+    /// Returns the obstacle, unless the attempt reached the host. A refused connection has reached
+    /// it if nothing is listening on the port.
+    fn problem(&self, host: &Host, port: u16, obstacle: Option<Obstacle>) -> Option<Obstacle> {
+        obstacle.filter(|it| *it != Obstacle::Refused || self.listeners.contains(&(host.id, port)))
     }
 
     /// Splits the other hosts' attempts on this port into those that reached it and those that were
     /// blocked.
     fn reached_and_blocked(&self, host: &Host, port: u16) -> (Vec<&Attempt>, Vec<&Attempt>) {
         let attempts = self.attempts.iter().filter(|it| it.to == host.id && it.port == port);
-        attempts.partition(|attempt| self.has_reached(host, port, attempt.state))
+        attempts.partition(|attempt| self.problem(host, port, attempt.obstacle).is_none())
     }
 
     /// Reports the round-trip time between each pair of hosts. Only the slowest pair can get a
@@ -268,15 +245,47 @@ impl Network {
         trips.into_iter().map(|(_, finding)| finding).collect()
     }
 
-    /// Returns a failure if another host cannot reach `host`'s peer port.
-    fn check_peer_port(&self, host: &Host) -> Option<Finding> {
+    /// Evaluates all ports of `host`. If its name cannot be resolved, reports only that.
+    fn check_host(&self, host: &Host) -> Vec<Finding> {
+        let attempts = Vec::from_iter(self.attempts.iter().filter(|it| it.to == host.id));
+        let is_silent =
+            |it: &&Attempt| matches!(it.obstacle, Some(Obstacle::TimedOut | Obstacle::NoRoute));
+        // An unselected host may be the lost one that the selected host is about to replace.
+        let is_selected = self.connected.contains(&host.id);
+        if !is_selected && !attempts.is_empty() && attempts.iter().all(is_silent) {
+            let message = "the selected hosts cannot reach any port of this host: it is down, or \
+                           cut off from them";
+            return vec![finding(&host.name, Outcome::Warn, message.to_owned())];
+        }
+        let mut findings = self.check_peer_port(host);
+        if attempts.iter().all(|it| it.obstacle != Some(Obstacle::Unresolved)) {
+            findings.extend(self.check_public_ports(host));
+        }
+        findings
+    }
+
+    /// Returns a failure for each reason why other hosts cannot reach `host`'s peer port.
+    fn check_peer_port(&self, host: &Host) -> Vec<Finding> {
         let (reached, blocked) = self.reached_and_blocked(host, host.peer_port);
-        let message = format!(
-            "the peer port {} cannot be reached from {}: open it in the firewall between the hosts",
-            host.peer_port,
-            describe_sources(&blocked, &reached)
-        );
-        (!blocked.is_empty()).then(|| finding(&host.name, Outcome::Fail, message))
+        let mut findings = Vec::new();
+        for obstacle in Obstacle::ALL {
+            let (affected, mut others): (Vec<&Attempt>, Vec<&Attempt>) =
+                blocked.iter().partition(|attempt| attempt.obstacle == Some(obstacle));
+            if affected.is_empty() {
+                continue;
+            }
+            others.extend(&reached);
+            let message = format!(
+                "the peer port {} cannot be reached from {} (at {}), because {}: {}",
+                host.peer_port,
+                describe_sources(&affected, &others),
+                host.advertise,
+                obstacle.symptom(),
+                obstacle.remedy()
+            );
+            findings.push(finding(&host.name, Outcome::Fail, message));
+        }
+        findings
     }
 
     /// Evaluates the client and HTTP ports. A blocked port is only a warning, because a firewall
@@ -295,21 +304,24 @@ impl Network {
         let (port, address) = (attempt.port.number(host), &attempt.address);
         let port_finding =
             |result, text| finding(&host.name, result, format!("the {name} port {port} {text}"));
-        if !self.has_reached(host, port, attempt.state) {
-            let (reached, blocked) = self.reached_and_blocked(host, port);
+        if let Some(obstacle) = self.problem(host, port, attempt.obstacle) {
+            let attempts = self.attempts.iter().filter(|it| it.to == host.id && it.port == port);
+            let (blocked, others): (Vec<&Attempt>, Vec<&Attempt>) =
+                attempts.partition(|it| it.obstacle == Some(obstacle));
             let also_blocked = if blocked.is_empty() {
                 String::new()
             } else {
-                describe_sources(&blocked, &reached) + " and "
+                describe_sources(&blocked, &others) + " and "
             };
             let text = format!(
-                "cannot be reached from {also_blocked}this machine (at {address}): if {users} need \
-                 to work from here, {}",
-                remedy(host, attempt)
+                "cannot be reached from {also_blocked}this machine (at {address}), because {}: if \
+                 {users} need to work from here, {}",
+                obstacle.symptom(),
+                remedy(host, attempt, obstacle)
             );
             return port_finding(Outcome::Warn, text);
         }
-        if attempt.port == Port::Client && !self.has_reached(host, port, attempt.advertised) {
+        if attempt.port == Port::Client && self.problem(host, port, attempt.advertised).is_some() {
             let text = "is reachable from this machine at `address`, but not at `advertise`. \
                         `paxosctl` and plain Redis clients work from here. Run Sentinel and \
                         Cluster clients in the hosts' network, because the nodes redirect them to \
@@ -321,22 +333,29 @@ impl Network {
 }
 
 /// Suggests how to make a port reachable from this machine.
-fn remedy(host: &Host, attempt: &LocalAttempt) -> &'static str {
+fn remedy(host: &Host, attempt: &LocalAttempt, obstacle: Obstacle) -> &'static str {
     let tried_public_address = attempt.address != attempt.port.advertised(host);
-    if tried_public_address && attempt.state == PortState::Closed && !host.listen.is_unspecified() {
-        "remove `listen` from the inventory, so that the node listens on all addresses, including \
-         the public one"
-    } else if !tried_public_address && (host.address != host.advertise || !host.ssh.jump.is_empty())
-    {
-        "connect this machine to the hosts' network, and open the port in the firewall"
-    } else {
-        "open it in the firewall"
+    let may_be_outside = host.address != host.advertise || !host.ssh.jump.is_empty();
+    match obstacle {
+        Obstacle::Refused if tried_public_address && !host.listen.is_unspecified() => {
+            "remove `listen` from the inventory, so that the node listens on all addresses, \
+             including the public one"
+        }
+        _ if tried_public_address => "open it in the firewall",
+        Obstacle::TimedOut | Obstacle::NoRoute if may_be_outside => {
+            "connect this machine to the hosts' network, and open the port in the firewall"
+        }
+        _ => obstacle.remedy(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const OPEN: Option<Obstacle> = None;
+    const CLOSED: Option<Obstacle> = Some(Obstacle::Refused);
+    const BLOCKED: Option<Obstacle> = Some(Obstacle::TimedOut);
 
     fn host(id: u32) -> Host {
         let text = format!(
@@ -352,37 +371,34 @@ mod tests {
         n1: &Host,
         listens: bool,
         other: (u16, Connection),
-        here: Option<PortState>,
+        here: Option<Option<Obstacle>>,
     ) -> String {
         let (port, connection) = other;
-        let mut network = Network::default();
+        let mut network = Network { connected: vec![1, 2], ..Network::default() };
         network.listeners.extend(listens.then_some((1, port)));
         network.attempts.push(Attempt::new("n2", n1, port, &connection));
         let (port, address) = (Port::Client, n1.client_endpoint());
-        let own = |state| LocalAttempt { to: 1, port, address, state, advertised: state };
+        let own = |obstacle| LocalAttempt { to: 1, port, address, obstacle, advertised: obstacle };
         network.from_here.extend(here.map(own));
-        let mut all =
-            [network.check_round_trips(&[n1], false), network.check_public_ports(n1)].concat();
-        all.extend(network.check_peer_port(n1).into_iter().chain(network.probe_failures));
+        let all = [network.check_round_trips(&[n1], false), network.check_host(n1)].concat();
         let not_passed = all.iter().filter(|finding| finding.result != Outcome::Pass);
         not_passed.map(|finding| format!("{:?} {}", finding.result, finding.message)).collect()
     }
 
     #[test]
     fn blocked_port_is_distinguished_from_closed_port() {
-        use PortState::{Blocked, Closed, Open};
         let (peer, client) = ("Fail the peer port 7380", "Warn the client port 6379");
         let open = |took_us| Connection::Accepted { took_us, response: String::new() };
-        let (closed, blocked) = (|| Connection::Refused { took_us: 400 }, || Connection::Blocked);
+        let (closed, blocked) = (|| Connection::Refused { took_us: 400 }, || Connection::TimedOut);
         for (listens, other, here, expected, from) in [
-            (false, (7380, closed()), Some(Closed), "", ""),
+            (false, (7380, closed()), Some(CLOSED), "", ""),
             (true, (7380, open(400)), None, "", ""),
-            (true, (7380, closed()), None, peer, "from n2:"),
-            (false, (7380, blocked()), None, peer, "from n2:"),
+            (true, (7380, closed()), None, peer, "from n2 (at 10.0.0.1),"),
+            (false, (7380, blocked()), None, peer, "from n2 (at 10.0.0.1),"),
             (false, (7380, open(80_000)), None, "Warn n1 responds in 80.0 ms", "wan"),
-            (false, (6379, blocked()), Some(Blocked), client, "from n2 and this machine"),
-            (true, (6379, open(1)), Some(Closed), client, "from this machine"),
-            (true, (6379, blocked()), Some(Open), "", ""),
+            (false, (6379, blocked()), Some(BLOCKED), client, "from n2 and this machine"),
+            (true, (6379, open(1)), Some(CLOSED), client, "from this machine"),
+            (true, (6379, blocked()), Some(OPEN), "", ""),
         ] {
             let output = problems(&host(1), listens, other.clone(), here);
             assert_eq!(output.is_empty(), expected.is_empty(), "{other:?}: {output}");
@@ -391,20 +407,40 @@ mod tests {
     }
 
     #[test]
+    fn each_obstacle_has_its_own_message() {
+        for (connection, expected, blames_firewall) in [
+            (Connection::Unresolved, "cannot be resolved: set `advertise`", false),
+            (Connection::NoRoute, "no route to the address: check", true),
+            (Connection::TimedOut, "time out: open the port", true),
+            (Connection::Refused { took_us: 1 }, "refused although the node is listening", true),
+        ] {
+            let from_here = Some(Obstacle::of(&connection));
+            let of_peer = problems(&host(1), true, (7380, connection), None);
+            let open = Connection::Accepted { took_us: 1, response: String::new() };
+            let of_client = problems(&host(1), true, (6379, open), from_here);
+            let (symptom, _) = expected.split_once(':').unwrap_or((expected, ""));
+            assert!(of_peer.contains(expected), "{of_peer}");
+            assert!(of_client.contains(symptom), "{of_client}");
+            for output in [of_peer, of_client] {
+                assert_eq!(output.contains("firewall"), blames_firewall, "{output}");
+            }
+        }
+    }
+
+    #[test]
     fn remedy_depends_on_the_route_of_this_machine() {
-        use PortState::{Blocked, Closed, Open};
         let cloud = Host { address: "192.0.2.1".to_owned(), ..host(1) };
         let narrow = Host { listen: [10, 0, 0, 1].into(), ..cloud.clone() };
         let network = Network { listeners: vec![(1, 6379)], ..Network::default() };
-        for (host, address, state, expected) in [
-            (&cloud, "192.0.2.1:6379", Open, "Run Sentinel and Cluster clients in"),
-            (&cloud, "192.0.2.1:6379", Closed, "open it in the firewall"),
-            (&narrow, "192.0.2.1:6379", Closed, "remove `listen`"),
-            (&cloud, "10.0.0.1:6379", Blocked, "connect this machine to the hosts' network"),
+        for (host, address, obstacle, expected) in [
+            (&cloud, "192.0.2.1:6379", OPEN, "Run Sentinel and Cluster clients in"),
+            (&cloud, "192.0.2.1:6379", CLOSED, "open it in the firewall"),
+            (&narrow, "192.0.2.1:6379", CLOSED, "remove `listen`"),
+            (&cloud, "10.0.0.1:6379", BLOCKED, "connect this machine to the hosts' network"),
         ] {
             let address = address.to_owned();
             let own =
-                LocalAttempt { to: 1, port: Port::Client, address, state, advertised: Blocked };
+                LocalAttempt { to: 1, port: Port::Client, address, obstacle, advertised: BLOCKED };
             let Finding { result, message, .. } = network.check_public_port(host, &own);
             assert!(result == Outcome::Warn && message.to_string().contains(expected), "{message}");
         }
@@ -414,6 +450,6 @@ mod tests {
     fn node_for_local_clients_gets_no_warning() {
         let n1 = Host { listen: [127, 0, 0, 1].into(), ..host(1) };
         let refused = (6379, Connection::Refused { took_us: 1 });
-        assert_eq!(problems(&n1, true, refused, Some(PortState::Closed)), "");
+        assert_eq!(problems(&n1, true, refused, Some(CLOSED)), "");
     }
 }

@@ -1,20 +1,24 @@
 //! Preflight checks for a gateway or monitor host.
 
-use hosts::{Host, Inventory, Monitor};
-use paxos_host::protocol::{Connect, Connection, FindProgram, RunProbe};
+use std::collections::BTreeMap;
 
-use super::{Finding, Outcome, connectivity, evaluate, inspect};
+use hosts::{Host, Inventory, Monitor};
+use paxos_host::protocol::{Connect, FindProgram, RunProbe};
+
+use super::{Finding, Obstacle, Outcome, connectivity, evaluate, inspect};
 use crate::discovery::alerts;
-use crate::discovery::facts::Facts;
+use crate::discovery::facts::{AllFacts, Facts};
 use crate::error::{Error, Kind, Result};
 use crate::remote::fleet::Member;
 use crate::role;
 use crate::role::report::connect;
 
 /// Runs all checks on a gateway or monitor host. Fails if the host cannot be reached or queried.
+/// `nodes` has the state of the nodes that were checked.
 pub async fn check_service(
     inventory: &Inventory,
     architectures: &[String],
+    nodes: &AllFacts,
     host: &Host,
 ) -> Result<Vec<Finding>> {
     let fleet = connect(inventory, host).await?;
@@ -34,7 +38,7 @@ pub async fn check_service(
         let (result, message) = verdict.unwrap_or_else(|error| (Outcome::Fail, describe(error)));
         findings.push(Finding::new(&host.name, "alerts", result, message));
     }
-    findings.push(check_firewalls(inventory, member).await?);
+    findings.extend(check_connectivity(inventory, nodes, member).await?);
     Ok(findings)
 }
 
@@ -141,31 +145,43 @@ async fn check_alerts(
 }
 
 /// Checks that a gateway can reach the client ports, or that the monitor can reach the HTTP ports.
-/// A refused connection is normal, because nothing listens on these ports before `up`. Only a
-/// missing response indicates a firewall (or a machine that is powered off).
-async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
-    let nodes = inventory.hosts.iter();
-    let addresses: Vec<String> = match member.host.monitor() {
-        Some(_) => nodes.chain(inventory.gateways()).map(Host::http_endpoint).collect(),
-        None => nodes.map(Host::client_endpoint).collect(),
+/// Returns one warning for each reason why it cannot, or a single pass.
+async fn check_connectivity(
+    inventory: &Inventory,
+    nodes: &AllFacts,
+    member: &Member,
+) -> Result<Vec<Finding>> {
+    let hosts = inventory.hosts.iter();
+    let ports: Vec<(&Host, String)> = match member.host.monitor() {
+        Some(_) => hosts.chain(inventory.gateways()).map(|it| (it, it.http_endpoint())).collect(),
+        None => hosts.map(|it| (it, it.client_endpoint())).collect(),
     };
     let targets =
-        addresses.iter().map(|address| connectivity::target(address.clone(), 1)).collect();
-    let probe_results = member.call("probe the ports of the other hosts", Connect(targets)).await?;
-    let mut blocked = Vec::new();
-    for (address, connection) in addresses.into_iter().zip(probe_results.connections) {
-        if connection == Connection::Blocked {
-            blocked.push(address);
+        ports.iter().map(|(_, address)| connectivity::target(address.clone(), 1)).collect();
+    let reach = member.call("probe the ports of the other hosts", Connect(targets)).await?;
+    let mut blocked: BTreeMap<Obstacle, Vec<String>> = BTreeMap::new();
+    for ((host, address), connection) in ports.iter().zip(&reach.connections) {
+        if let Some(obstacle) = Obstacle::of(connection)
+            && (obstacle != Obstacle::Refused || is_serving_at(nodes, host, address))
+        {
+            blocked.entry(obstacle).or_default().push(format!("{} at {address}", host.name));
         }
     }
-    let (result, message) = if blocked.is_empty() {
-        (Outcome::Pass, "no firewall blocks the connections".to_owned())
-    } else {
-        let blocked = blocked.join(", ");
-        (
-            Outcome::Warn,
-            format!("no response from {blocked}: check the firewalls between the hosts"),
-        )
+    let finding = |result, message| Finding::new(&member.host.name, "reach", result, message);
+    if blocked.is_empty() {
+        return Ok(vec![finding(Outcome::Pass, "the other hosts are reachable".to_owned())]);
+    }
+    let warning = |(obstacle, ports): (Obstacle, Vec<String>)| {
+        let (ports, symptom, remedy) = (ports.join(", "), obstacle.symptom(), obstacle.remedy());
+        finding(Outcome::Warn, format!("cannot reach {ports}, because {symptom}: {remedy}"))
     };
-    Ok(Finding::new(&member.host.name, "reach", result, message))
+    Ok(blocked.into_iter().map(warning).collect())
+}
+
+/// Returns whether the node on `host` is running, and has `address` in the member list. Before `up`
+/// has applied the inventory, a refused connection is normal.
+fn is_serving_at(nodes: &AllFacts, host: &Host, address: &str) -> bool {
+    let status = nodes.get(&host.id).and_then(|facts| facts.status.as_ref());
+    let member = status.and_then(|status| status.configuration.member(host.id));
+    member.is_some_and(|member| member.client == address || member.http == address)
 }

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
-use hosts::{HostKeys, Ssh};
+use hosts::{Binary, HostKeys, Ssh, SshAddress};
+use paxos_host::site::Privileges;
 
 use super::destination::{Destination, is_safe_in_config, validate_destination};
 use super::login_errors::{cannot_run, explain};
@@ -80,6 +81,25 @@ pub(crate) async fn direct_address(destination: &Destination) -> Option<String> 
     let options = Options::of(destination).await.ok()?;
     let is_direct = options.get("proxyjump").or(options.get("proxycommand")).is_none();
     options.get("hostname").filter(|_| is_direct).map(str::to_owned)
+}
+
+/// Returns the `HostName` that the ssh configuration gives to an alias. Returns `None` if `host` is
+/// not an alias. Also returns `None` for a loopback address, which usually is a forwarded port and
+/// says nothing about where the host is.
+pub async fn resolve_alias(host: SshAddress<'_>) -> Option<String> {
+    let user = host.user.map(str::to_owned);
+    let destination = Destination {
+        name: host.address.to_owned(),
+        address: host.address.to_owned(),
+        ssh: Ssh { user, port: host.port, ..Ssh::new(PathBuf::new()) },
+        deploy_dir: PathBuf::new(),
+        data_dir: PathBuf::new(),
+        binary: Binary::Built,
+        privileges: Privileges::Owner,
+    };
+    let options = Options::of(&destination).await.ok()?;
+    let name = options.get("hostname")?;
+    (!name.eq_ignore_ascii_case(host.address) && !hosts::is_loopback(name)).then(|| name.to_owned())
 }
 
 /// The options that plain `ssh` would use for one host: the output of `ssh -G`.
