@@ -52,7 +52,7 @@ use crate::layout;
 use crate::remote::diagnosis;
 use addresses::Addresses;
 
-pub use drift::{difference, warnings};
+pub use drift::{difference, replacement_hint, warnings};
 pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
 pub use operation::{Group, MemberChange, Operation, Request, Stage};

@@ -6,6 +6,7 @@ mod departed;
 mod formats;
 mod identity;
 mod installed_plan;
+mod lost_host;
 mod member_plan;
 mod operation_table;
 mod operators;

@@ -24,7 +24,7 @@ pub(crate) fn serving() -> World {
 }
 
 /// Changes the inventory. Hosts that already have a copy of the inventory get the new one.
-fn rewrite(world: &mut World, change: impl Fn(&str) -> String) {
+pub(crate) fn rewrite(world: &mut World, change: impl Fn(&str) -> String) {
     let text = change(&world.inventory.text);
     let directory = std::path::Path::new("/tmp");
     world.inventory = hosts::parse(&text, "demo.toml", directory).unwrap();
@@ -35,7 +35,7 @@ fn rewrite(world: &mut World, change: impl Fn(&str) -> String) {
 }
 
 /// Sets the membership that every running node reports in its status.
-fn members(world: &mut World, roles: &[(u32, MemberRole)]) {
+pub(crate) fn members(world: &mut World, roles: &[(u32, MemberRole)]) {
     let member = |(id, role): &(u32, MemberRole)| Member {
         id: *id,
         name: format!("n{id}"),

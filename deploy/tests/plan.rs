@@ -380,7 +380,7 @@ fn a_binary_for_another_machine_is_found_before_it_is_copied() {
 
 #[test]
 fn pitfall_49_the_live_membership_is_compared_with_the_inventory() {
-    use api::status::{Configuration, Member, MemberRole, NodeStatus};
+    use api::status::{Configuration, Member, MemberRole, NodeStatus, Peer};
     let member = |id: u32, role| Member {
         id,
         name: format!("n{id}"),
@@ -396,7 +396,8 @@ fn pitfall_49_the_live_membership_is_compared_with_the_inventory() {
         member(4, MemberRole::Voter),
     ];
     let configuration = Configuration { number: 3, members, ..Configuration::default() };
-    world.of(1).status = Some(NodeStatus { configuration, ..NodeStatus::default() });
+    let peers = vec![Peer { id: 4, connected: true, ..Peer::default() }];
+    world.of(1).status = Some(NodeStatus { configuration, peers, ..NodeStatus::default() });
     insta::assert_snapshot!(world.plan().unwrap().lines().join("\n"), @r"
     ! n2 is a learner, but a voter in the inventory: `paxosctl member promote n2` makes it a voter
     ! n3 (id 3) is in the inventory, but not a member of the cluster: `paxosctl member add n3` adds it

@@ -48,7 +48,7 @@ fn summarize_host_names(all: &[GroupPlan<'_>]) -> String {
 
 fn plan_with_summary(context: &Context, plan: &Plan) -> String {
     let plan = Plan { notes: context.ui.merge_messages(plan.notes.clone()), ..plan.clone() };
-    let text = colorize_plan(context, &plan.lines_with_names());
+    let text = context.ui.complete_hint(&colorize_plan(context, &plan.lines_with_names()));
     let gap = if text.is_empty() { "" } else { "\n" };
     text + gap + &plan.summary()
 }

@@ -59,18 +59,20 @@ pub fn errors_of_selected(
     errors.into_iter().filter(is_selected).collect()
 }
 
-/// Fails if any of `host_errors` concerns a selected host, unless `may_skip` is true.
+/// Fails if any of `host_errors` concerns a selected host, unless `may_skip` is true. `can_skip`
+/// tells whether the command would run without these hosts.
 pub fn ensure_none_skipped(
     selected: &[&Host],
     host_errors: &[Error],
     may_skip: bool,
+    can_skip: impl FnOnce() -> bool,
 ) -> Result<()> {
     if may_skip {
         return Ok(());
     }
-    Error::merge(errors_of_selected(selected, host_errors.to_vec())).map_err(|error| {
-        error.and_hint("use `--skip-unreachable` to skip this host and continue with the others")
-    })
+    let hint = "use `--skip-unreachable` to skip this host and continue with the others";
+    Error::merge(errors_of_selected(selected, host_errors.to_vec()))
+        .map_err(|error| if can_skip() { error.and_hint(hint) } else { error })
 }
 
 fn host_names(errors: &[Error]) -> Vec<&str> {

@@ -67,9 +67,10 @@ enum Change {
     },
     /// Replace a member, for example after losing its host.
     ///
-    /// The new host must be in the inventory, with an id that has never been used. It can be the
-    /// same machine as the old host if the old data has been moved away. Afterwards, the command
-    /// comments out the old `[[host]]` entry in the inventory.
+    /// The new host must be in the inventory, with an id that has never been used, and its ssh key
+    /// must be known (`check --trust -n NODE`). It can be the same machine as the old host if the
+    /// old data has been moved away. Afterwards, the command comments out the old `[[host]]` entry
+    /// in the inventory.
     Replace {
         /// Name of the member to remove.
         #[arg(value_name = "OLD")]
@@ -195,6 +196,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let applied =
         apply(context, &request, &fleet, lock, &change.command.to_string(), &change).await;
     let mut applied = applied.map_err(|error| match leaving {
+        // A failed login to the new host has nothing to do with the departing one.
+        _ if error.login.is_some() && error.host.as_deref() == joining => error,
         Some(name) if !matches!(error.kind, Kind::Usage | Kind::Guard | Kind::Lock) => error
             .and_hint(format!(
                 "if the failure is caused by the host of {name}, delete its [[host]] from the \

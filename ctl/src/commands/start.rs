@@ -115,7 +115,9 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
 
 impl Change for StartCommand<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        cluster::ensure_none_skipped(&request.selected, errors, self.options.skip_unreachable)?;
+        let may_skip = self.options.skip_unreachable;
+        let can_skip = || !facts.is_empty() && request.draft(Group::Nodes, facts).is_ok();
+        cluster::ensure_none_skipped(&request.selected, errors, may_skip, can_skip)?;
         request.draft(Group::Nodes, facts)
     }
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 use api::messages::{Command, Verb};
 use deploy::discovery::facts::{self, AllFacts};
 use deploy::execute::run::Run;
-use deploy::plan::{DesiredState, Group, HostPlan, Operation, Plan, Request, Step};
+use deploy::plan::{
+    DesiredState, Group, HostPlan, Operation, Plan, Request, Step, replacement_hint,
+};
 use deploy::remote::fleet::Fleet;
 use hosts::{Host, Inventory};
 use serde_json::Value;
@@ -169,7 +171,7 @@ async fn converge(
     }
     let formats_nodes = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
     if formats_nodes && applied.audit_id.is_some() && !context.is_json() {
-        show_connection_hints(context, inventory, &nodes).await;
+        show_connection_hints(context, inventory);
     }
     user::suggest_first_user(context, inventory, &fleet).await;
     applied.into_result().map(|()| differs)
@@ -188,10 +190,8 @@ fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: b
     }
 }
 
-/// Shows how to reach the status page, and how clients connect.
-async fn show_connection_hints(context: &Context, inventory: &Inventory, nodes: &[&Host]) {
-    monitor::page::show(context, inventory, nodes).await;
-    context.ui.hint("to see the status page instructions again, run `paxosctl monitor page`");
+/// Shows how clients connect.
+fn show_connection_hints(context: &Context, inventory: &Inventory) {
     // If authentication is required, the user's next step is `user add`, which prints this hint
     // itself.
     if !inventory.requires_auth() {
@@ -217,14 +217,13 @@ impl Change for Up<'_> {
     /// Plans the steps for the nodes. `errors` come from the hosts that could not be read.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         let Request { desired, selected, is_dry_run, .. } = request;
-        cluster::ensure_none_skipped(
-            selected,
-            errors,
-            self.options.skip_unreachable || *is_dry_run,
-        )?;
         let draft = |desired: DesiredState<'_>| {
             Request { desired, ..request.clone() }.draft(Group::Nodes, facts)
         };
+        let errors = &with_replacement_hints(errors, desired.inventory, facts);
+        let may_skip = self.options.skip_unreachable || *is_dry_run;
+        let can_skip = || authority::plan(desired, facts, true, draft).is_ok();
+        cluster::ensure_none_skipped(selected, errors, may_skip, can_skip)?;
         authority::plan(desired, facts, *is_dry_run, draft).map_err(|error| {
             // A dry run skips hosts even though the user did not ask for that. A skipped host is
             // the likely reason why planning failed, so return that host's error.
@@ -270,6 +269,15 @@ impl Change for Up<'_> {
         run.execute().await?;
         self.check_result(run.fleet).await
     }
+}
+
+/// Suggests `member replace` for each unreachable host whose replacement is in the inventory.
+fn with_replacement_hints(errors: &[Error], inventory: &Inventory, facts: &AllFacts) -> Vec<Error> {
+    let amend = |error: &Error| {
+        let hint = error.host.as_deref().and_then(|name| replacement_hint(inventory, facts, name));
+        hint.into_iter().fold(error.clone(), Error::hint)
+    };
+    errors.iter().map(amend).collect()
 }
 
 /// Returns the command that undoes this run, or `None` if no single command can.

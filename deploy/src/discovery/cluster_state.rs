@@ -277,7 +277,7 @@ pub(crate) fn no_leader<'a>(
             .because("no reachable node is the leader, so the cluster is not serving requests")
             .hint(
                 "run `paxosctl status` to see which nodes are down, and `paxosctl start` to start \
-                 them",
+                 them (with `--skip-unreachable` if a host is down)",
             ),
     }
 }

@@ -189,7 +189,7 @@ impl StartFailure {
             StartFailure::MissingDirectory | StartFailure::EmptyDirectory => {
                 message!(
                     "if the data was only moved, move it back. Otherwise, ",
-                    rebuild_hint(name)
+                    rebuild_hint(host)
                 )
             }
             StartFailure::Installation { .. } => message!(Verb::Up.on(name), " updates the host"),
@@ -278,11 +278,11 @@ fn repair_for(reason: Reason, host: &Host, facts: &Facts) -> Message {
         Reason::DiskFull => {
             message!("free up space or inodes on the disk that holds {dir}", then_start)
         }
-        Reason::Corrupt => rebuild_hint(name),
+        Reason::Corrupt => rebuild_hint(host),
         Reason::Fenced => message!(
             "if {name} has not served requests from this directory, you can put the latest data \
              directory back. Otherwise, ",
-            rebuild_hint(name)
+            rebuild_hint(host)
         ),
         Reason::Foreign => message!(
             "check that the right volume is mounted at {dir}",
@@ -314,7 +314,16 @@ fn repair_for(reason: Reason, host: &Host, facts: &Facts) -> Message {
     }
 }
 
-fn rebuild_hint(name: &str) -> Message {
+/// Says how to get a node's data from the other nodes. `member rebuild` works only for voters.
+pub(crate) fn rebuild_hint(host: &Host) -> Message {
+    let name = &host.name;
+    if host.is_node() && !host.is_voter() {
+        return message!(
+            "remove the learner with ",
+            Verb::MemberRemove.with(name),
+            ", then add its host again under a new id"
+        );
+    }
     message!(Verb::MemberRebuild.with(name), " copies the data from the other nodes")
 }
 

@@ -65,8 +65,8 @@ pub fn find_lost_members(
                 voters.len()
             ))
             .hint(format!(
-                "start these voters with `paxosctl start -n {}`, and replace the voters that lost \
-                 their data with `paxosctl member replace`. If the voters stop because their data \
+                "start these voters with `paxosctl start -n {}`, then rebuild or replace the \
+                 voters that lost their data. If the voters stop because their data \
                  has diverged, `paxosctl recover --from NODE` keeps the data of one node",
                 intact_voters.join(",")
             )));

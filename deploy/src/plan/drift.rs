@@ -1,13 +1,15 @@
 //! Detects drift between the inventory and the actual cluster, and reports it as notes that tell
 //! the operator what to do.
 
+use std::collections::BTreeSet;
+
 use api::messages::{Message, Verb, message};
 use api::status::{Configuration, MemberRole};
 use hosts::{Host, Inventory};
-use monitoring::membership;
+use monitoring::membership::{self, ListedHost, Replacement};
 
 use super::{Membership, membership_of, newest_configuration};
-use crate::discovery::facts::AllFacts;
+use crate::discovery::facts::{self, AllFacts};
 use crate::remote::diagnosis;
 
 /// Returns notes about hosts that differ from the inventory: a different membership, missing backup
@@ -40,23 +42,57 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
 
 /// Returns a note for each difference between the inventory and the current membership `live`.
 fn notes_from_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<Message> {
-    let difference = |host: &Host| match membership_of(host.id, facts) {
-        Membership::Removed => Some(membership::removed_hint(&host.name, host.id)),
-        _ => difference(host, live),
-    };
-    let unlisted_members =
-        live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
-    let notes = inventory.hosts.iter().filter_map(difference);
-    notes.chain(unlisted_members.map(membership::not_in_inventory_hint)).collect()
+    let mut listed = listed_hosts(inventory);
+    let mut notes = Vec::new();
+    // A host's disk can show a removal that `live` does not have yet.
+    for host in listed.extract_if(.., |it| membership_of(it.id, facts) == Membership::Removed) {
+        notes.push(membership::removed_hint(host.name, host.id));
+    }
+    notes.extend(membership::hints(&listed, &reachable_ids(facts), live));
+    notes
+}
+
+fn listed_hosts<'a>(inventory: &'a Inventory) -> Vec<ListedHost<'a>> {
+    let listed =
+        |host: &'a Host| ListedHost { name: &host.name, id: host.id, role: Some(role_of(host)) };
+    inventory.hosts.iter().map(listed).collect()
+}
+
+/// Returns the ids of the hosts whose state could be read, and of the nodes that another node is
+/// connected to. A failed ssh login alone does not mean that a host is gone.
+pub(super) fn reachable_ids(facts: &AllFacts) -> BTreeSet<u32> {
+    let peers = facts::statuses(facts).flat_map(|status| &status.peers);
+    let connected = peers.filter(|peer| peer.connected).map(|peer| peer.id);
+    facts.keys().copied().chain(connected).collect()
+}
+
+/// Pairs the unreachable voters in `live` with the new hosts in the inventory.
+pub(super) fn replacements<'a>(
+    inventory: &'a Inventory,
+    facts: &AllFacts,
+    live: &'a Configuration,
+) -> Vec<Replacement<'a>> {
+    membership::replacements(&listed_hosts(inventory), &reachable_ids(facts), live)
+}
+
+/// Returns the hint to run `member replace`, if the unreachable host `name` is a voter, the
+/// inventory has a new host for it, and the cluster has a leader to make the change.
+pub fn replacement_hint(inventory: &Inventory, facts: &AllFacts, name: &str) -> Option<Message> {
+    let live = &facts::leader(facts, "replace a member").ok()?.configuration;
+    let id = inventory.host(name)?.id;
+    replacements(inventory, facts, live).iter().find(|it| it.old.id == id).map(Replacement::hint)
+}
+
+fn role_of(host: &Host) -> MemberRole {
+    match host.member_role {
+        hosts::MemberRole::Voter => MemberRole::Voter,
+        hosts::MemberRole::Learner => MemberRole::Learner,
+    }
 }
 
 /// Returns a note if the host's entry in the membership `live` does not match the inventory.
 pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
-    let wanted = match host.member_role {
-        hosts::MemberRole::Voter => MemberRole::Voter,
-        hosts::MemberRole::Learner => MemberRole::Learner,
-    };
-    membership::difference_hint(&host.name, host.id, Some(wanted), live)
+    membership::difference_hint(&host.name, host.id, Some(role_of(host)), live)
 }
 
 /// Returns a note for each host that is not a member, based on the files on the hosts. Used when no

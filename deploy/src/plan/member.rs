@@ -8,8 +8,10 @@
 //!   voter may be removed once a quorum of the other voters has caught up.
 
 mod rebuild;
+mod replace;
 
 pub use rebuild::{id_for_rebuild, rebuild};
+pub use replace::replace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,7 +27,7 @@ use super::preconditions::{
 };
 use super::up::{Cluster, host_plan, needs_inventory_copy};
 use super::{
-    DesiredState, Goal, HostPlan, Membership, Plan, Quorum, Step, membership_of, operators,
+    DesiredState, Goal, HostPlan, Membership, Plan, Quorum, Step, drift, membership_of, operators,
 };
 use crate::artifacts::render;
 use crate::digest;
@@ -78,60 +80,7 @@ pub fn promote(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
 pub fn remove(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
     let planner =
         MembershipPlanner::new(desired, facts, format!("remove {name} from the cluster"))?;
-    let departing = planner.find_departing_member(name, None)?;
-    if departing.is_voter {
-        planner.check_quorum(&departing, 0).map_err(|error| {
-            error.hint(format!(
-                "either start or repair the other nodes first (`paxosctl status` shows their \
-                 state), or replace this node: `paxosctl member replace {name} NEW`"
-            ))
-        })?;
-    }
-    let host_plan = planner.departure_steps(&departing, true);
-    Ok(planner.plan(vec![host_plan], Some(departing)))
-}
-
-/// Plans replacing a voter with a host from the inventory, in a single log entry.
-pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &str) -> Result<Plan> {
-    let planner = MembershipPlanner::new(desired, facts, format!("replace {old} with {new}"))?;
-    plan_replacement(&planner, old, new)
-}
-
-/// Builds the plan in which the host `new` joins the cluster and replaces the member `old` as a
-/// voter.
-fn plan_replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
-    let host = planner.host(new)?;
-    planner.ensure_voter_in_inventory(host, Verb::MemberReplace.with(old).with(new))?;
-    let departing = planner.find_departing_member(old, Some(host.id))?;
-    if departing.is_member && !departing.is_voter {
-        let cause = format!("{old} is a learner, and only voters can be replaced");
-        return Err(planner.error(Kind::Usage, &departing.name, cause).hint(format!(
-            "add {new} with `paxosctl member add {new}`, then remove {old} with \
-             `paxosctl member remove {old}`"
-        )));
-    }
-    planner.ensure_unique_name_and_addresses(host, Some(departing.id))?;
-    let mut new_host = planner.plan_join(host)?;
-    let new_is_voter = planner.live.is_voter(host.id);
-    if departing.is_voter && new_is_voter {
-        let cause = format!("{new} and {old} are both already voters");
-        return Err(planner.error(Kind::Usage, new, cause).hint(format!(
-            "to remove {old} without a replacement, run `paxosctl member remove {old}`"
-        )));
-    }
-    if departing.is_voter {
-        planner.check_quorum(&departing, 1).map_err(|error| {
-            error.hint("first start or repair the other nodes; `paxosctl status` shows their state")
-        })?;
-        let (old, old_name) = (departing.id, departing.name.clone());
-        new_host.steps.push(Step::ReplaceVoter { old, old_name });
-    } else if !new_is_voter {
-        // An earlier run already removed the old voter, so all that remains is to promote the new
-        // node.
-        new_host.steps.push(Step::Promote);
-    }
-    let old_host = planner.departure_steps(&departing, false);
-    Ok(planner.plan(vec![new_host, old_host], Some(departing)))
+    planner.plan_removal(planner.find_departing_member(name, None)?)
 }
 
 impl<'a> MembershipPlanner<'a> {
@@ -156,7 +105,7 @@ impl<'a> MembershipPlanner<'a> {
             let id = free_id(inventory, self.facts);
             let cause = format!("{} has no [[host]] named {name}", inventory.origin);
             self.error(Kind::Usage, name, cause).hint(format!(
-                "add these lines to the inventory, then run the command again:\n\n[[host]]\nname = \"{name}\"\nid = {id}                        # never used before\naddress = \"ADDRESS OF {name}\"   # for ssh\nrole = \"voter\"                # or \"learner\""
+                "add these lines to the inventory, record the host's ssh key with `paxosctl check --trust -n {name}`, then run the command again:\n\n[[host]]\nname = \"{name}\"\nid = {id}                        # never used before\naddress = \"ADDRESS OF {name}\"   # for ssh\nrole = \"voter\"                # or \"learner\""
             ))
         })
     }
@@ -195,10 +144,13 @@ impl<'a> MembershipPlanner<'a> {
                     "{name} (id {id}) has the same {what} as member {} (id {}): {value}",
                     other.name, other.id
                 );
-                return Err(self.error(Kind::Guard, name, cause).hint(format!(
-                    "to replace that member, run `paxosctl member replace {} {name}`",
-                    other.name
-                )));
+                // `member replace` works only if both are voters.
+                let command = match host.is_voter() && self.live.is_voter(other.id) {
+                    true => Verb::MemberReplace.with(&other.name).with(name),
+                    false => Verb::MemberRemove.with(other.id.to_string()),
+                };
+                let hint = message!("if that member is no longer needed, run ", command);
+                return Err(self.error(Kind::Guard, name, cause).hint(hint));
             }
         }
         Ok(())
@@ -271,6 +223,20 @@ impl<'a> MembershipPlanner<'a> {
             .map_err(|rejection| self.error(Kind::Guard, &departing.name, rejection))
     }
 
+    fn plan_removal(&self, departing: DepartingMember) -> Result<Plan> {
+        if departing.is_voter {
+            self.check_quorum(&departing, 0).map_err(|error| {
+                error.hint(format!(
+                    "either start or repair the other nodes first (`paxosctl status` shows their \
+                     state), or replace this node: `paxosctl member replace {} NEW`",
+                    departing.name
+                ))
+            })?;
+        }
+        let host_plan = self.departure_steps(&departing, true);
+        Ok(self.plan(vec![host_plan], Some(departing)))
+    }
+
     /// Plans adding the host as a member, and promoting it if the inventory lists it as a voter.
     fn admit(&self, host: &Host) -> Result<Plan> {
         self.ensure_unique_name_and_addresses(host, None)?;
@@ -278,7 +244,16 @@ impl<'a> MembershipPlanner<'a> {
         if host.is_voter() && !self.live.is_voter(host.id) {
             plan.steps.push(Step::Promote);
         }
-        Ok(self.plan(vec![plan], None))
+        let mut plan = self.plan(vec![plan], None);
+        let replacements = drift::replacements(self.desired.inventory, self.facts, self.live);
+        if let Some(replacement) = replacements.iter().find(|it| it.new.id == host.id) {
+            plan.notes.push(message!(
+                replacement.describe_old(),
+                ", and this plan does not remove it. If it is gone for good, run ",
+                replacement.command()
+            ));
+        }
+        Ok(plan)
     }
 
     /// Plans the remaining steps to make the host a member whose node is running and caught up.
@@ -477,7 +452,7 @@ impl<'a> MembershipPlanner<'a> {
             }
             notes.extend(self.missed_removal_warning(departing).map(Message::from));
         }
-        notes.extend(super::drift::warnings(self.desired.inventory, self.facts));
+        notes.extend(drift::warnings(self.desired.inventory, self.facts));
         notes.extend(super::backups::note(self.desired.inventory, self.facts));
         notes
     }

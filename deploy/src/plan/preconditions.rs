@@ -11,7 +11,7 @@ use super::membership::{has_members, has_started};
 use crate::artifacts::render;
 use crate::discovery::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::discovery::machine;
-use crate::discovery::start_failure::{DataState, StartFailure};
+use crate::discovery::start_failure::{DataState, StartFailure, rebuild_hint};
 use crate::error::{Error, Kind, Result};
 use crate::layout;
 use crate::remote::diagnosis;
@@ -391,12 +391,11 @@ pub(super) fn empty_disk_hint(host: &Host, facts: &Facts) -> Message {
     match StartFailure::of(host, facts) {
         Some(failure) => failure.repair(host, facts),
         // The host has no trace of a node, as after an operating system reinstall.
-        None => format!(
-            "if the data is on a disk that is not mounted, mount it and run the command again. If it is \
-             lost, `paxosctl member rebuild {}` copies it from the other nodes",
-            host.name
+        None => Message::from(
+            "if the data is on a disk that is not mounted, mount it and run the command again. If it \
+             is lost, ",
         )
-        .into(),
+        .and(rebuild_hint(host)),
     }
 }
 

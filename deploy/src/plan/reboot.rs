@@ -69,7 +69,10 @@ fn machine_of(
                 host,
                 &format!("{} runs in a container on this host", other.name),
             )
-            .hint("stop both nodes with `paxosctl stop`, and reboot this host manually"));
+            .hint(
+                "reboot this host manually. Both nodes go down with it, so first check with \
+                 `paxosctl status` that the cluster can lose two",
+            ));
         }
         if selected.iter().all(|it| it.id != other.id) {
             return Err(cannot_reboot(host, &format!("{} is on the same machine", other.name))

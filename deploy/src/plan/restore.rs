@@ -188,7 +188,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         return Err(Error::new(Kind::Guard, HEADLINE)
             .on(&*status.name)
             .because("the cluster has a leader, so a majority of the voters still has its data")
-            .hint("`paxosctl member replace` replaces a node that has lost its disk"));
+            .hint("`paxosctl status` shows how to repair or replace the other nodes"));
     }
     replaced_data::ensure_accessible(HEADLINE, &Vec::from_iter(&inventory.hosts), facts)?;
     let mut holders = Vec::new();

@@ -6,14 +6,15 @@ use api::start_error::Reason;
 use api::status::{NodeStatus, stale_members};
 use hosts::Host;
 
-use super::{MembershipPlanner, plan_replacement};
+use super::MembershipPlanner;
+use super::replace::plan_replacement;
 use crate::discovery::cluster_state::NodeState;
 use crate::discovery::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
 use crate::discovery::start_failure::StartFailure;
 use crate::error::{Error, Kind, Result};
 use crate::layout;
 use crate::plan::preconditions::{OTHER_DIR_HINT, TRY_LATER_HINT, free_id};
-use crate::plan::{DesiredState, Plan, Step, guard, replaced_data};
+use crate::plan::{DesiredState, Plan, Step, drift, guard, replaced_data};
 
 const NO_QUORUM_HINT: &str = "start the other nodes first. If a majority of the disks is lost, run \
                               `paxosctl recover`, which may need this node's old data";
@@ -25,6 +26,10 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
     let host = planner.host(name)?;
     if previous_id(&planner, host).is_some() {
         return Ok(host.id);
+    }
+    if planner.live.member(host.id).is_none() {
+        let error = planner.error(Kind::Usage, name, format!("{name} is not a member"));
+        return Err(drift::difference(host, planner.live).into_iter().fold(error, Error::hint));
     }
     if !planner.live.is_voter(host.id) {
         return Err(planner.error(Kind::Usage, name, format!("{name} is not a voter")).hint(format!(

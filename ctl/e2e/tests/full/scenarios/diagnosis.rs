@@ -16,6 +16,7 @@ const DENIED: &str = "Permission denied";
 fn firewalls_and_rejected_logins_are_reported_and_destroy_leaves_no_data() {
     let Some(site) = Site::new("cause", 4) else { return };
     let cluster = Cluster::new(site);
+    cluster.skipping_is_not_suggested_for_a_new_cluster();
     cluster.firewalls_are_reported_on_new_hosts();
     cluster.firewalls_are_reported_while_nodes_run();
     cluster.ctl("member lead n1").expect(0);
@@ -86,6 +87,12 @@ impl Cluster {
         }
     }
 
+    /// A new cluster needs all its hosts, so `--skip-unreachable` would not help.
+    fn skipping_is_not_suggested_for_a_new_cluster(&self) {
+        let output = self.ctl_with(&self.inventory(3, &["n1"]), "up").expect(3);
+        output.prints(DENIED).never_prints("--skip-unreachable");
+    }
+
     fn firewalls_are_reported_on_new_hosts(&self) {
         self.firewall(&["n2"], "tcp dport { 6379, 7381 } drop");
         let output = self.ctl("check").expect(0);
@@ -98,7 +105,8 @@ impl Cluster {
         self.firewall(&VOTERS, "tcp dport 7380 drop");
         let output = self.ctl("up --settle 1s").expect(9);
         output
-            .prints("n1: the peer port 7380 cannot be reached from the other hosts: open it")
+            .prints("n1: the peer port 7380 cannot be reached from the other hosts")
+            .prints("because connections time out: open the port in the firewall")
             .prints("(same for n2, n3)");
         self.firewall(&VOTERS, "accept");
         self.ctl("up").expect(0);
@@ -112,11 +120,13 @@ impl Cluster {
         let output = output
             .prints("the client port 6379 cannot be reached from the other hosts and this machine");
         let output = output.prints("the peer port 7380 cannot be reached from the other hosts");
+        let output = output.prints("refused although the node is listening");
         assert_eq!(output.stdout.matches("cannot be reached").count(), 2, "{output:?}");
 
         self.firewall(&VOTERS, "tcp dport 6379 reject with icmpx type admin-prohibited");
         for line in ["call GET k", "import redis://127.0.0.1:1"] {
-            self.ctl(line).expect(11).prints("the cluster may still be healthy").prints("firewall");
+            let output = self.ctl(line).expect(11).prints("no route");
+            output.prints("the cluster may still be healthy").prints("firewall");
         }
         self.firewall(&VOTERS, "accept");
     }

@@ -397,8 +397,50 @@ fn removal_warns_if_a_learner_has_not_persisted_it() {
     }
 }
 
+/// Loses the host of n3, and adds n4, whose ssh key is unknown, to the inventory. Then follows the
+/// hints. If `is_deleted`, the operator has already deleted n3 from the inventory.
+fn follow_the_advice_for_a_lost_host(purpose: &str, is_deleted: bool) {
+    let Some(cluster) = Cluster::new(purpose, 4, 3) else { return };
+    let ctl = |line: &str| cluster.ctl(&Vec::from_iter(line.split(' ')));
+    ctl("member lead n1").expect(0);
+    cluster.site.lab.power_off("n3").unwrap();
+    let (known_hosts, n4) = (cluster.site.lab.known_hosts(), cluster.site.address("n4"));
+    let keys = fs::read_to_string(&known_hosts).unwrap();
+    let keys = keys.split_inclusive('\n').filter(|line| !line.contains(&n4));
+    fs::write(&known_hosts, String::from_iter(keys)).unwrap();
+    if is_deleted {
+        let text = hosts::edit::remove_host(&cluster.text(), "n3").unwrap();
+        fs::write(&cluster.inventory, text).unwrap();
+    }
+    cluster.write_host("n4", 4, "n4", "");
+
+    let (trust, replace) = ("check --trust -n n4", "member replace n3 n4");
+    let output = ctl(&format!("{replace} --yes")).expect(3).never_prints("delete its");
+    assert_eq!(output.suggested(), [trust]);
+    ctl(&format!("{trust} --yes")).expect(0).never_prints("firewall");
+    let output = ctl("up --yes").expect(if is_deleted { 0 } else { 3 }).prints(replace);
+    output.never_prints("member add").never_prints("member remove");
+    let with_inventory = format!("-i {} {replace}`", cluster.inventory.display());
+    ctl("member add n4 --dry-run").expect(0).prints(&with_inventory);
+    ctl(&format!("{replace} --yes")).expect(0).prints("redundancy restored: 3 of 3 voters");
+    ctl("up").expect(0);
+    assert_eq!(cluster.voters(), ["n1", "n2", "n4"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn advice_for_a_lost_host_that_left_the_inventory_leads_to_its_replacement() {
+    follow_the_advice_for_a_lost_host("deleted", true);
+}
+
 mod long_runs {
     use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn advice_for_a_lost_host_that_is_still_in_the_inventory_leads_to_its_replacement() {
+        follow_the_advice_for_a_lost_host("lost", false);
+    }
 
     /// Three hosts are replaced by three others: first the leader, then a running follower, then a dead
     /// one.
