@@ -14,8 +14,9 @@ use deploy::discovery::cluster_state;
 use deploy::poll::Poll;
 use deploy::remote::fleet::Fleet;
 use deploy::remote::route::{Port, Routes};
+use deploy::remote::ssh::resolve_alias;
 use deploy::role::settings::scrape_target;
-use hosts::Inventory;
+use hosts::{Inventory, SshAddress};
 use monitoring::http;
 use monitoring::monitor::{self, CommandLine, State, grafana};
 use monitoring::sample::Failure;
@@ -29,7 +30,7 @@ use crate::job::Context;
 use crate::local::{last_lines, ports};
 
 mod owner;
-pub(super) mod page;
+mod page;
 mod process;
 mod test_alert;
 
@@ -94,7 +95,8 @@ enum Action {
     Up,
     /// Stop Prometheus and Grafana, and keep their data.
     Down,
-    /// Show how to open the status page from this machine, through an ssh tunnel if necessary.
+    /// Print the address of the status page. If this machine cannot read the page directly, open an
+    /// ssh tunnel to a running node until Ctrl-C.
     Page {
         /// Instead, open a tunnel to this service on the `[monitoring.host]` until Ctrl-C.
         #[arg(value_parser = ["grafana", "prometheus", "alertmanager"])]
@@ -127,11 +129,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Action::TestAlert { within } => test_alert::run(context, *within).await?,
         Action::Down => stop_components(&dir, context).await?,
         Action::Page { program: Some(program) } => {
-            page::run_tunnel(context, &cluster::load_inventory_quietly(context)?, program).await?;
+            page::open_service(context, &cluster::load_inventory_quietly(context)?, program)
+                .await?;
         }
         Action::Page { program: None } => {
             let inventory = cluster::load_inventory_quietly(context)?;
-            page::show(context, &inventory, &cluster::select(context, &inventory)?).await;
+            page::open_status_page(context, &inventory).await?;
         }
     }
     Ok(())
@@ -242,7 +245,7 @@ async fn write_files(
     let settings = component_settings(inventory, args);
     let mut files = Vec::from_iter(owner.uuid_file());
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &nodes));
-    files.push(gateways_file(dir, inventory));
+    files.push(gateways_file(dir, inventory).await);
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
     monitor::write(dir, &files).map_err(files::dir_error(dir))?;
     // Prometheus picks up a changed target list automatically, but changed rules and intervals need
@@ -298,16 +301,20 @@ fn scrape_targets(
 }
 
 /// Returns the gateway target list for the Prometheus configured in `dir`.
-fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
+async fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
     let is_private = dir.join(PRIVATE_MARKER).exists();
-    let target = |host: &hosts::Host| {
-        let address = if is_private { &host.advertise } else { &host.address };
-        scrape_target(host, hosts::endpoint(address, host.http_port))
-    };
-    monitor::gateways_file(
-        &inventory.cluster.name,
-        &Vec::from_iter(inventory.gateways().map(target)),
-    )
+    let mut targets = Vec::new();
+    for host in inventory.gateways() {
+        let address = if is_private {
+            host.advertise.clone()
+        } else {
+            // Prometheus does not read the ssh configuration.
+            let ssh = SshAddress { user: None, address: &host.address, port: None };
+            resolve_alias(ssh).await.unwrap_or_else(|| host.address.clone())
+        };
+        targets.push(scrape_target(host, hosts::endpoint(&address, host.http_port)));
+    }
+    monitor::gateways_file(&inventory.cluster.name, &targets)
 }
 
 /// Updates the target list of each Prometheus on this machine that monitors this cluster. Every
@@ -329,11 +336,12 @@ pub(super) async fn update_scrape_targets(inventory: &Inventory, fleet: &Fleet, 
         let targets =
             scrape_targets(inventory, Some(members), &routes_for(directory, inventory).await);
         let node_list = monitor::targets_file(&inventory.cluster.name, &targets);
+        let gateway_list = gateways_file(directory, inventory).await;
         let write_lists = || -> io::Result<bool> {
             if let Some(uuid_file) = owner.uuid_file() {
                 replace_file(directory, &uuid_file)?;
             }
-            replace_file(directory, &gateways_file(directory, inventory))?;
+            replace_file(directory, &gateway_list)?;
             replace_file(directory, &node_list)
         };
         let have_nodes_changed = write_lists();

@@ -226,7 +226,7 @@ impl Endpoints {
                  the members, and the networks in `scrape_from`. To allow this address, add \
                  scrape_from = [\"{from}\"] under [security] in the inventory and run \
                  `paxosctl up`; this does not restart any node. For immediate access, use the ssh \
-                 tunnel that `paxosctl monitor page` prints. /healthz and /readyz are open to all \
+                 tunnel that `paxosctl monitor page` opens. /healthz and /readyz are open to all \
                  addresses.\n"
             ));
         }

@@ -1,8 +1,9 @@
-//! Tells the operator how to open the status page from this machine.
+//! Makes the status page, or a service on the monitor, accessible from this machine.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
+use deploy::discovery::cluster_state;
 use deploy::remote::fleet::in_parallel;
 use deploy::remote::route::{Port, Routes};
 use deploy::role::report::{self, Report};
@@ -10,6 +11,7 @@ use deploy::role::settings::monitor_settings;
 use hosts::{Host, Inventory};
 use monitoring::http;
 
+use crate::cluster;
 use crate::error::internal;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
@@ -28,38 +30,63 @@ enum Access {
     NoResponse,
 }
 
-/// Probes the status pages of `hosts`, and prints how to open the most accessible one.
-pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
+/// Prints the address of a node's status page. If no node lets this machine read it, forwards a
+/// local port to a running node until Ctrl-C.
+pub async fn open_status_page(context: &Context, inventory: &Inventory) -> Result<()> {
+    let hosts = cluster::select(context, inventory)?;
     let routes = Routes::find(inventory, Port::Http).await;
     let probe = async |host: &Host| {
         let address = routes.to(host);
         (probe_access(&address).await, format!("http://{address}/"))
     };
-    let probes = in_parallel(hosts.to_vec(), hosts.len(), probe).await;
-    let best = probes.iter().zip(hosts).min_by_key(|((access, _), _)| access);
-    let Some(((access, page), host)) = best else { return };
-    if *access == Access::Allowed {
-        return context.ui.say(format!("status page: {page}"));
+    let probes = in_parallel(hosts.clone(), hosts.len(), probe).await;
+    let best = probes.into_iter().min_by(|one, other| one.0.cmp(&other.0));
+    if let Some((Access::Allowed, page)) = &best {
+        context.ui.say(format!("status page: {page}"));
+        return Ok(());
     }
+    let host = find_running_node(context, inventory, &hosts).await?;
     let local = free_local_address();
-    context.ui.say(format!("status page: http://{local}/ while this tunnel is open:"));
-    context.ui.say(format!(
-        "  {}",
-        deploy::remote::tunnel::command(host, local, (host.listen, host.http_port).into())
-    ));
-    if let Access::Forbidden(local_ip) = access {
-        let mut scrape_from = inventory.security.scrape_from.clone();
-        scrape_from.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
-        scrape_from.push(local_ip.to_string());
-        context.ui.hint(format!(
-            "to open {page} without a tunnel, add this line under [security] in the inventory and \
-             run `paxosctl up`. No node is restarted:\n  scrape_from = {scrape_from:?}"
-        ));
+    announce(context, "status page", &format!("http://{local}/"));
+    if let Some((Access::Forbidden(local_ip), page)) = best {
+        context.ui.hint(scrape_from_hint(inventory, &page, local_ip));
     }
+    forward(&host, local, (host.listen, host.http_port).into()).await
+}
+
+/// Returns the first of `hosts` that is reachable over ssh and whose node responds. Prefers a node
+/// that has a leader, because a node that is cut off knows little about the cluster.
+async fn find_running_node(
+    context: &Context,
+    inventory: &Inventory,
+    hosts: &[&Host],
+) -> Result<Host> {
+    let cluster = cluster_state::read(&cluster::connect(context, inventory, hosts).await).await;
+    let running = cluster.hosts.iter().filter_map(|(it, report)| Some((it, report.status()?)));
+    if let Some((member, _)) = running.min_by_key(|(_, status)| status.leader.is_none()) {
+        return Ok(Host::clone(&member.host));
+    }
+    if cluster.hosts.is_empty() {
+        Error::merge(cluster.unreachable)?;
+    }
+    Err(Error::new(Kind::Unavailable, "cannot open the status page")
+        .because("no node responds on the hosts that are reachable over ssh")
+        .hint("`paxosctl status` shows the reason"))
+}
+
+/// Says how to let this machine, which the nodes see as `local_ip`, read `page` directly.
+fn scrape_from_hint(inventory: &Inventory, page: &str, local_ip: IpAddr) -> String {
+    let mut scrape_from = inventory.security.scrape_from.clone();
+    scrape_from.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
+    scrape_from.push(local_ip.to_string());
+    format!(
+        "to open {page} without a tunnel, add this line under [security] in the inventory and run \
+         `paxosctl up`. No node is restarted:\n  scrape_from = {scrape_from:?}"
+    )
 }
 
 /// Forwards a local port to one of the services on the monitor until Ctrl-C.
-pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str) -> Result<()> {
+pub async fn open_service(context: &Context, inventory: &Inventory, service: &str) -> Result<()> {
     let summary = format!("cannot open {service}");
     let Some((host, monitor)) = inventory.monitor_host().and_then(|it| Some((it, it.monitor()?)))
     else {
@@ -81,8 +108,17 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str)
     let command = commands.iter().find(|it| it.name == service).expect("clap validated the name");
     let local = free_local_address();
     let url = command.url.replace(&command.listen.to_string(), &local.to_string());
-    context.ui.say(format!("{service}: {url} while this tunnel is open; Ctrl-C closes it"));
-    let tunnel = format!("exec {}", deploy::remote::tunnel::command(host, local, command.listen));
+    announce(context, service, &url);
+    forward(host, local, command.listen).await
+}
+
+fn announce(context: &Context, name: &str, url: &str) {
+    context.ui.say(format!("{name}: {url} while this tunnel is open; Ctrl-C closes it"));
+}
+
+/// Forwards `local` to the address `remote` on the host. Returns only if ssh exits.
+async fn forward(host: &Host, local: SocketAddr, remote: SocketAddr) -> Result<()> {
+    let tunnel = format!("exec {}", deploy::remote::tunnel::command(host, local, remote));
     let mut ssh = tokio::process::Command::new("sh");
     let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;
     let status = status.map_err(internal("run ssh"))?;

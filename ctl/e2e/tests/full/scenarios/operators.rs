@@ -5,9 +5,11 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use crate::lab_harness::{CommandOutput, Site};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::lab_harness::{CommandOutput, Site, read_until};
 use test_support::wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
@@ -22,12 +24,13 @@ struct Team {
 #[ignore = "needs root"]
 fn operators_reach_the_status_page_and_do_not_undo_each_others_changes() {
     let Some(team) = Team::new() else { return };
-    let installed = team.ann(&["up"]).expect(0);
+    team.ann(&["up"]).expect(0);
     let pids = team.pids();
     let older = team.copy("bob.toml", |text| text);
-    team.page_opens_as_printed(&installed);
+    team.page_opens_as_printed();
     team.outdated_inventory_changes_nothing(&older);
     assert_eq!(team.pids(), pids, "no node was restarted");
+    team.page_opens_without_the_first_node();
 }
 
 impl Team {
@@ -38,7 +41,7 @@ impl Team {
         let text = fs::read_to_string(site.open_inventory()).unwrap();
         let lines = text.lines().filter(|line| !line.starts_with("scrape_from"));
         let text = Vec::from_iter(lines).join("\n").replace("\"open\"", "\"auth\"");
-        // The printed command must escape this name for the shell and for ssh.
+        // The tunnel command must escape this name for the shell and for ssh.
         let directory = site.path("our 100%");
         fs::create_dir(&directory).unwrap();
         for name in ["id_ed25519", "known_hosts"] {
@@ -69,18 +72,17 @@ impl Team {
         HOSTS.map(|host| self.site.lab.processes(host, "paxos-node").unwrap())
     }
 
-    fn page_opens_as_printed(&self, installed: &CommandOutput) {
-        read_through_tunnel(installed);
+    fn page_opens_as_printed(&self) {
+        let advice = self.read_through_tunnel(&self.inventory);
         let [n1, n2, n3] = HOSTS.map(|host| self.site.address(host));
         let behind_jump_hosts = self.copy("jump.toml", |text| {
             let ssh = format!("ssh = {{ port = 22, jump = [\"root@{n3}:22\", \"root@{n2}\"] }}");
             text.replace("id = 1\n", &format!("id = 1\n{ssh}\n"))
         });
-        let output = self.ctl("ann", &behind_jump_hosts, &["monitor", "page"]).expect(0);
-        read_through_tunnel(&output.prints("ProxyCommand"));
+        self.read_through_tunnel(&behind_jump_hosts);
 
         let page = format!("{n1}:7381");
-        let line = printed(installed, "scrape_from = ");
+        let line = advice.trim();
         let rejection = get_cluster(&page).unwrap();
         assert!(rejection.starts_with("HTTP/1.1 403") && rejection.contains(line), "{rejection}");
         self.copy("ann.toml", |text| text.replace("[security]", &format!("[security]\n{line}")));
@@ -91,6 +93,30 @@ impl Team {
             .never_prints("status page");
         self.ann(&["monitor", "page"]).prints(&format!("status page: http://{page}/\n"));
         assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
+    }
+
+    fn page_opens_without_the_first_node(&self) {
+        self.site.kill_node("n1");
+        self.read_through_tunnel(&self.inventory);
+        self.ann(&["monitor", "page", "-n", "n1"]).expect(5).prints("no node responds");
+    }
+
+    /// Runs `monitor page`, and reads the page at the printed address. Returns the `scrape_from`
+    /// line that the command suggests.
+    fn read_through_tunnel(&self, inventory: &Path) -> String {
+        let mut command = self.site.command(inventory, &["monitor", "page"]);
+        let mut paxosctl = command.stderr(Stdio::piped()).spawn().unwrap();
+        let output = read_until(paxosctl.stderr.as_mut().unwrap(), "\"]\n");
+        let address = printed(&output, "status page: ").split('/').nth(2).unwrap();
+        let response = eventually("a response through the tunnel", || {
+            assert!(paxosctl.try_wait().unwrap().is_none(), "{output}");
+            get_cluster(address).ok()
+        });
+        kill_process(Pid::from_child(&paxosctl), Signal::INT).unwrap();
+        paxosctl.wait().unwrap();
+        eventually("the tunnel is closed", || TcpStream::connect(address).err());
+        assert!(response.starts_with("HTTP/1.1 200") && response.contains("\"n3\""), "{response}");
+        printed(&output, "scrape_from = ").to_owned()
     }
 
     /// Checks that Bob's `up` does not silently undo Ann's change. His inventory, `older`, lacks
@@ -113,10 +139,10 @@ impl Team {
     }
 }
 
-/// Returns the line on stderr that starts with `start`.
-fn printed<'a>(output: &'a CommandOutput, start: &str) -> &'a str {
-    let line = output.stderr.lines().map(str::trim).find(|line| line.starts_with(start));
-    line.unwrap_or_else(|| panic!("no `{start}` in:\n{}", output.stderr))
+/// Returns the line that starts with `start`.
+fn printed<'a>(output: &'a str, start: &str) -> &'a str {
+    let line = output.lines().map(str::trim).find(|line| line.starts_with(start));
+    line.unwrap_or_else(|| panic!("no `{start}` in:\n{output}"))
 }
 
 /// Requests the status page's data. Returns the response, including its headers.
@@ -125,18 +151,4 @@ fn get_cluster(address: &str) -> std::io::Result<String> {
     write!(stream, "GET /cluster HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response).map(|_| response)
-}
-
-/// Runs the ssh command that `up` printed, and reads the page at the printed address.
-fn read_through_tunnel(output: &CommandOutput) {
-    let address = printed(output, "status page: ").split('/').nth(2).unwrap();
-    let script = format!("exec {}", printed(output, "ssh "));
-    let mut ssh = Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).spawn().unwrap();
-    let response = eventually("a response through the tunnel", || {
-        assert!(ssh.try_wait().unwrap().is_none(), "{script}");
-        get_cluster(address).ok()
-    });
-    ssh.kill().unwrap();
-    ssh.wait().unwrap();
-    assert!(response.starts_with("HTTP/1.1 200") && response.contains("\"n3\""), "{response}");
 }

@@ -25,7 +25,8 @@ fn commands_reach_nodes_at_their_public_addresses() {
     let Some(site) = Site::new("public", 3) else { return };
     let cloud = Cloud::new(site);
     let n1 = cloud.site.address("n1");
-    cloud.ctl("up").expect(0).prints(&format!("status page: http://{n1}:7381/\n"));
+    cloud.ctl("up").expect(0);
+    cloud.ctl("monitor page").expect(0).prints(&format!("status page: http://{n1}:7381/\n"));
     cloud.ctl(&(HEALTHY.join(" ") + " --no-ssh")).expect(0);
     let output = cloud.ctl("check").never_prints("cannot be reached");
     output.prints(
