@@ -14,7 +14,7 @@ use deploy::discovery::facts::{self, AllFacts};
 use deploy::discovery::{cluster_state, departed};
 use deploy::execute::run::{HEALTH_TIMEOUT, Run};
 use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, RiskKind, Stage};
-use deploy::progress::{Event, Progress};
+use deploy::progress::Progress;
 use deploy::remote::audit;
 use deploy::remote::fleet::{Fleet, in_parallel};
 use deploy::remote::lock::{self, Holder};
@@ -192,7 +192,12 @@ impl<'a, C: Change> Driver<'a, C> {
         let mut groups = self.request.groups(stage);
         while !groups.is_empty() {
             let mut plans = self.plan_all(std::mem::take(&mut groups), applied).await?;
-            dialog::show(self.context, &plans, applied.failed_services.len());
+            dialog::show(
+                self.context,
+                self.request.desired.inventory,
+                &plans,
+                applied.failed_services.len(),
+            );
             if self.request.is_dry_run {
                 break;
             }
@@ -208,6 +213,10 @@ impl<'a, C: Change> Driver<'a, C> {
                 return plans.iter().try_for_each(|it| applied.fail(it.group, error.clone()));
             }
             applied.has_changed_services |= stage == Stage::Services && !plans.is_empty();
+            if stage == Stage::Services && !plans.is_empty() && !self.context.is_json() {
+                let names = dialog::summarize_host_names(&plans);
+                self.context.ui.say(format!("==> apply the plan to {names}"));
+            }
             for (group, executed) in self.execute_all(&plans).await {
                 match executed {
                     Ok((audit_id, planned)) => applied.record_executed(&planned, audit_id),
@@ -375,7 +384,7 @@ impl<'a, C: Change> Driver<'a, C> {
                 .await;
         let mut results = Vec::from_iter(results.into_iter().flatten());
         results.extend(self.execute_in_order(one_by_one).await);
-        self.context.ui.finish_progress();
+        self.context.end_progress();
         results
     }
 
@@ -425,9 +434,11 @@ impl<'a, C: Change> Driver<'a, C> {
                 Group::Nodes => self.change.execute(run).await?,
                 Group::Service(host) => {
                     run.execute().await?;
-                    self.context
-                        .ui
-                        .step(&host.name, if shown.is_postponed { "prepared" } else { "done" });
+                    let outcome = if shown.is_postponed { "prepared" } else { "done" };
+                    match self.context.global.verbose {
+                        0 => self.context.ui.tick(&host.name, outcome),
+                        _ => self.context.ui.step(&host.name, outcome),
+                    }
                 }
             }
             Ok(fresh)
@@ -448,19 +459,8 @@ impl<'a, C: Change> Driver<'a, C> {
         role::report::connect(self.request.desired.inventory, host).await
     }
 
-    /// Returns the progress display for `group`. Each service gets a single line, because many are
-    /// deployed at once.
     fn progress(&self, group: Group<'_>) -> Progress {
-        if let Group::Nodes = group {
-            return job::progress(self.context);
-        }
-        let ui = self.context.ui.clone();
-        let progress = Progress::new(move |event| {
-            if let Event::Step { host, text } = event {
-                ui.tick(&host, &text);
-            }
-        });
-        job::stop_on_interrupt(self.context, progress)
+        job::plan_progress(self.context, group)
     }
 
     fn parallel(&self) -> usize {

@@ -52,7 +52,7 @@ pub struct Global {
     /// Output format for stdout. With `wide` or `wide-json`, `status` also shows members and hosts.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table)]
     pub output: Format,
-    /// Log each step to stderr. Use `-vv` for more detail.
+    /// Show every step of a plan, and each host's progress. `-vv` also logs each request to stderr.
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     pub verbose: u8,
     /// When to use color. Setting the NO_COLOR environment variable also disables it.

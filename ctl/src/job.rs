@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::process::{ExitCode, Termination};
 use std::time::{Duration, Instant};
 
-pub use self::context::{Context, merge, progress, stop_on_interrupt};
+pub use self::context::{Context, merge, plan_progress, progress};
 use crate::cli::Global;
 use crate::error::{self, Error, Kind, Result};
 use crate::ui::{self, Interrupt};
@@ -58,8 +58,8 @@ impl<'a> Job<'a> {
 /// Runs the `paxosctl` subcommand `name` and prints its error, if any. Returns the process exit
 /// code.
 pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>) -> ExitCode {
-    if global.verbose > 0 {
-        ui::start_tracing(global.verbose);
+    if global.verbose > 1 {
+        ui::start_tracing();
     }
     deploy::remote::ssh::sudo::set_prompt(ui::ask_sudo_password);
     let runtime = tokio::runtime::Builder::new_multi_thread()

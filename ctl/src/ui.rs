@@ -21,6 +21,7 @@ use api::messages::Message;
 use clap::ColorChoice;
 use console::Term;
 use hosts::Host;
+use monitoring::health::Problem;
 use tokio::sync::watch;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 
@@ -62,7 +63,7 @@ pub enum Style {
     Bold,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cell {
     pub text: String,
     pub style: Style,
@@ -121,6 +122,23 @@ impl Ui {
         repeats::merge_messages(self.hosts(), &Vec::from_iter(texts.into_iter().map(Into::into)))
     }
 
+    /// Adds each problem to `view`, with its advice on a line of its own. Problems that are
+    /// identical apart from their host are shown once.
+    pub fn add_problems<'a>(
+        &self,
+        view: &mut View,
+        problems: impl IntoIterator<Item = &'a Problem>,
+    ) {
+        let problems = Vec::from_iter(problems);
+        for merged in repeats::merge_problems(self.hosts(), &problems) {
+            let label = if merged.is_warning { "warning: " } else { "problem: " };
+            view.text(label, merged.cause);
+            if let Some(advice) = merged.advice {
+                view.text("   hint: ", self.complete_hint(&advice));
+            }
+        }
+    }
+
     /// Like [`Ui::data`], but on a terminal, long lines wrap between words.
     pub fn data_wrapped(&self, text: impl AsRef<str>) {
         self.write(&escape_and_wrap(text.as_ref(), &Term::stdout()));
@@ -147,11 +165,15 @@ impl Ui {
 
     /// Lays out a view for [`Ui::data`], fitting it to the terminal's width if there is one.
     pub fn fit(&self, view: &View) -> String {
-        let mut space = Space::UNLIMITED;
-        if let Some((_, columns)) = Term::stdout().size_checked() {
-            space.columns = columns.into();
+        view.lay_out(Space::of(&Term::stdout()), self.stdout_color).join("\n") + "\n"
+    }
+
+    /// Prints a view to stderr, unless it is empty.
+    pub fn say_view(&self, view: &View) {
+        let rows = view.lay_out(Space::of(&Term::stderr()), self.stderr_color);
+        if !rows.is_empty() {
+            self.say_lines(rows.join("\n"));
         }
-        view.lay_out(space, self.stdout_color).join("\n") + "\n"
     }
 
     /// Displays a view in place of the previous one. Requires [`Ui::stdout_is_live`].
@@ -237,6 +259,11 @@ impl Ui {
     /// Finalizes the live output, leaving it on the terminal. Later messages appear below it.
     pub fn finish_progress(&self) {
         live::finish();
+    }
+
+    /// Erases the live output.
+    pub fn clear_progress(&self) {
+        live::clear();
     }
 
     /// Asks a yes-or-no question. Without a terminal, the answer is yes.
@@ -408,13 +435,10 @@ async fn wait_for_signal() {
     }
 }
 
-/// Enables logging for `-v` and `-vv`. The log never contains the data that a command transfers.
-pub fn start_tracing(verbose: u8) {
-    let filter = match verbose {
-        1 => "warn,ctl=info,paxosctl=info,deploy=info,hosts=info,gateway=info",
-        _ => "info,ctl=debug,paxosctl=debug,deploy=debug,hosts=debug",
-    };
-    let filter = monitoring::logging::parse_filter(filter).expect("both filters are valid");
+/// Enables logging for `-vv`. The log never contains the data that a command transfers.
+pub fn start_tracing() {
+    let filter = "info,ctl=debug,paxosctl=debug,deploy=debug,hosts=debug";
+    let filter = monitoring::logging::parse_filter(filter).expect("the filter is valid");
     let _ = monitoring::logging::start(filter, || EscapedStderr);
 }
 

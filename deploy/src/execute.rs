@@ -67,7 +67,7 @@ pub async fn under_lock<T>(
     let outcome = work(fleet).await;
     entry.end(&outcome, began.elapsed());
     for host in audit::append(fleet, &entry).await {
-        progress.step(&host, "could not write to this host's audit log");
+        progress.notice(&host, "could not write to this host's audit log");
     }
     drop(renewal);
     lock::release(fleet).await;
@@ -86,7 +86,7 @@ impl Run<'_> {
             if outcome.is_ok() {
                 if shown_title.as_ref() != Some(&title) {
                     shown_title = Some(title.clone());
-                    self.progress.phase(title);
+                    self.progress.phase(title, scheduled.step.phase(self.plan.role));
                 }
                 outcome = self.step(scheduled).await;
             }

@@ -61,7 +61,7 @@ pub use reboot::reboot;
 pub use restore::{interrupted_restore, read_disks, restore};
 pub use risks::{Risk, RiskKind};
 pub use schedule::ScheduledStep;
-pub use show::Line;
+pub use show::{Line, short_lines};
 pub use skip::skip;
 pub use step::{Activation, Sign, Step};
 pub use store_version::finish;
@@ -330,7 +330,7 @@ impl Plan {
         let is_selected = |plan: &HostPlan| hosts.iter().any(|host| host.id == plan.id);
         let mut others = self.hosts.iter().filter(|plan| !is_selected(plan));
         if let Some(other) = others.find(|p| p.steps.contains(&Step::WriteInitialMembers)) {
-            let hint = lost_cluster::advice(self.hosts.len(), facts);
+            let hint = lost_cluster::advice(self.hosts.len(), facts).map(Message::from);
             return Err(Error::new(Kind::Guard, "cannot start a new cluster")
                 .on(&*other.name)
                 .because(

@@ -14,10 +14,21 @@ const TRANSFER_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub enum Event {
-    /// A new kind of step is starting.
-    Phase { title: String },
+    /// A new kind of step is starting. Several kinds can belong to one `phase`, which is all that
+    /// the operator sees by default.
+    Phase {
+        title: String,
+        #[serde(skip)]
+        phase: Option<String>,
+    },
     /// A step on a host is starting or has finished. These events are infrequent.
-    Step { host: String, text: String },
+    Step {
+        host: String,
+        text: String,
+        /// True if the operator must see this even without `-v`.
+        #[serde(skip)]
+        is_notice: bool,
+    },
     /// Progress of the current step on a host, sent many times per second.
     Tick { host: String, text: String },
     /// Problems that do not stop the command. Each message names its host.
@@ -54,12 +65,17 @@ impl Progress {
         self.stop.get().map(String::as_str)
     }
 
-    pub fn phase(&self, title: String) {
-        (self.emit)(Event::Phase { title });
+    pub fn phase(&self, title: String, phase: Option<String>) {
+        (self.emit)(Event::Phase { title, phase });
     }
 
     pub fn step(&self, host: &str, text: impl Into<String>) {
-        (self.emit)(Event::Step { host: host.to_owned(), text: text.into() });
+        (self.emit)(Event::Step { host: host.to_owned(), text: text.into(), is_notice: false });
+    }
+
+    /// Reports a step with an outcome that the plan did not predict, or that the operator must act on.
+    pub fn notice(&self, host: &str, text: impl Into<String>) {
+        (self.emit)(Event::Step { host: host.to_owned(), text: text.into(), is_notice: true });
     }
 
     pub(crate) fn warn(&self, texts: Vec<Message>) {

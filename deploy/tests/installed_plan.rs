@@ -170,7 +170,7 @@ fn rollback_shows_its_steps_or_is_rejected() {
     ~ n3        confirm the release and settings that the node is running
     ~ n1        restart the node
     ~ n2        restart the node
-    Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
+    Plan: 3 hosts to update, 2 nodes to restart. Quorum is maintained at every step (at least 2 of 3 voters running).
     ");
     // The replicated log already records n1's new port. Rolling back n1's settings must be
     // rejected, because n1 would then listen on the old port, where the other nodes could not reach

@@ -441,7 +441,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 1 node to restart. Quorum is maintained at every step (at least 2 of 3 voters running).
     "#);
 
     // An operator has already started the node with the new port. Only the address in the log must
@@ -454,7 +454,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
     ~     wait for a leader and for all nodes to catch up
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
+    Plan: 1 host to update, 0 nodes to restart.
     ");
 
     // `paxosctl` was killed after it had recorded the new port in the log, and the host then rolled
@@ -472,7 +472,7 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~     wait for a leader and for all nodes to catch up
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 1 node to restart. Quorum is maintained at every step (at least 2 of 3 voters running).
     "#);
 }
 

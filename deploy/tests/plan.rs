@@ -27,7 +27,7 @@ fn a_first_up_formats_each_node_once() {
     + n1,n2,n3  start the node
     ~           wait for a leader and for all nodes to catch up
     ~ n1,n2,n3  save the inventory on the host
-    Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leadership transfers.
+    Plan: 3 hosts to add, 0 nodes to restart.
     ");
 }
 
@@ -45,7 +45,7 @@ fn a_killed_node_is_only_started() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     + n2  start the node
     ~     wait for a leader and for all nodes to catch up
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
+    Plan: 1 host to update, 0 nodes to restart.
     ");
 }
 
@@ -58,7 +58,7 @@ fn pitfall_96_running_binary_is_compared_with_the_release() {
     ~ n3  record the change in the host's history
     ~ n3  restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa
     ! the node binary on n3 was modified or deleted after installation
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 1 node to restart. Quorum is maintained at every step (at least 2 of 3 voters running).
     ");
 }
 
@@ -78,7 +78,7 @@ fn pitfall_90_interrupted_first_up_continues() {
     + n1,n2,n3  write members.toml
     + n1,n2,n3  start the node
     ~           wait for a leader and for all nodes to catch up
-    Plan: 2 hosts to update, 1 host to add, 0 nodes to restart, 0 leadership transfers.
+    Plan: 2 hosts to update, 1 host to add, 0 nodes to restart.
     ");
 }
 
@@ -89,7 +89,7 @@ fn pitfall_90_a_config_written_but_never_started_is_seen() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n1  select the new settings (rolls back if unhealthy)
     ~ n1  restart the node: its settings changed
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 1 node to restart. Quorum is maintained at every step (at least 2 of 3 voters running).
     ");
 }
 
@@ -273,7 +273,7 @@ fn a_host_that_lost_its_deploy_dir_is_reinstalled() {
     + n2  start the node
     ~     wait for a leader and for all nodes to catch up
     ~ n2  save the inventory on the host
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
+    Plan: 1 host to update, 0 nodes to restart.
     ");
     // n2's node is still running although its deploy directory was removed. `up` must stop that
     // process before starting the newly installed node.
@@ -413,7 +413,7 @@ fn unreachable_host_is_skipped_but_not_in_a_new_cluster() {
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     + n2  start the node
     ~     wait for a leader and for all nodes to catch up
-    Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
+    Plan: 1 host to update, 0 nodes to restart.
     ");
     let mut world = World::new();
     world.facts.remove(&3);

@@ -55,7 +55,7 @@ fn restore_rejects_running_nodes_and_data() {
     + n1,n2,n3  start the node
     ~           wait for a leader and for all nodes to catch up
     ~ n3        save the inventory on the host
-    Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leadership transfers.
+    Plan: 3 hosts to add, 0 nodes to restart.
     ");
 }
 

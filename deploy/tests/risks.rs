@@ -218,7 +218,9 @@ fn empty_cluster_is_a_risk_only_where_a_cluster_existed_before() {
 #[test]
 fn restore_is_advised_only_if_most_hosts_were_read_and_none_has_data() {
     let mut world = World::running();
-    let advice = |world: &World| lost_cluster::advice(3, &world.facts).unwrap_or_default();
+    let advice = |world: &World| {
+        lost_cluster::advice(3, &world.facts).map(|it| it.to_string()).unwrap_or_default()
+    };
     for id in 1..=3 {
         assert_eq!(advice(&world), "");
         world.of(id).process = None;
@@ -230,7 +232,7 @@ fn restore_is_advised_only_if_most_hosts_were_read_and_none_has_data() {
     }
     assert!(advice(&world).contains("`paxosctl restore --set-aside FILE`"));
     world.facts.remove(&3);
-    assert!(advice(&world).contains("repair the other hosts and run `paxosctl recover`"));
+    assert!(advice(&world).contains("repair the other hosts, so that `recover` can"));
     world.facts.remove(&2);
     assert_eq!(advice(&world), "");
 }

@@ -1,5 +1,6 @@
-//! Evaluates cluster health from one sample per node, all taken at the same time: is the cluster
-//! healthy, and how many more failures can it tolerate? All functions are pure.
+//! The health model. [`evaluate`] turns observations of the nodes, the gateways and the monitor
+//! into a verdict and a list of problems. `status`, `status --wait`, the end of `up`, `run` and the
+//! status page all show its result. All functions are pure.
 //!
 //! *The headroom is the number of additional failures that the cluster can tolerate.* It is a
 //! conservative estimate, because it counts only healthy voters whose status could be read. A
@@ -7,15 +8,20 @@
 //! that cannot be read from this machine may still be connected to the leader and keep the cluster
 //! available.
 //!
-//! *A node that was sampled before the leader must not appear to lag.* Both the follower and the
-//! leader report the follower's progress. A stale report can only overstate the lag, so the smaller
-//! of the two lags is used.
+//! *Replication lag is what the leader reports*, as in the metric `paxos_replication_lag_slots`.
+//! Nodes are sampled at different moments, so their slot numbers are never subtracted.
+//!
+//! The quorum guard and the waits between restarts do not use this module. They depend only on the
+//! nodes, so a dead monitor never blocks an upgrade.
 
 mod backups;
+mod cluster;
 mod findings;
-mod hint;
-mod hints;
-mod table;
+mod problem;
+mod services;
+mod text;
+mod triage;
+mod unread;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,15 +30,30 @@ use std::fmt;
 use api::status::{Ballot, NodeStatus, SCHEMA_VERSION};
 use serde::{Deserialize, Serialize};
 
-use crate::sample::{Failure, Sample, Via};
-pub use findings::Finding;
-use findings::Severity;
+use crate::sample::{Failure, Sample, ServiceSample, Via};
 use view::View;
 
 pub use backups::Backups;
-pub use hint::Hint;
-pub use hints::frozen_hint;
-pub use table::{COLUMNS, VERSION_COLUMN};
+pub use problem::{Problem, Relation, Severity};
+pub use services::{ServiceState, Services};
+pub use unread::frozen;
+
+/// What a view has observed, all at about the same time.
+#[derive(Clone, Debug, Default)]
+pub struct Observations {
+    pub nodes: Vec<Sample>,
+    /// Every gateway and monitor that the view knows of, including those that it cannot check.
+    pub services: Vec<ServiceSample>,
+    /// Problems that were found on the hosts over ssh. They explain the verdict, but do not change
+    /// it, so a view without ssh reaches the same one.
+    pub from_hosts: Vec<Problem>,
+}
+
+impl From<Vec<Sample>> for Observations {
+    fn from(nodes: Vec<Sample>) -> Observations {
+        Observations { nodes, ..Observations::default() }
+    }
+}
 
 /// What the inventory specifies for the cluster.
 #[derive(Clone, Debug, Default)]
@@ -48,8 +69,8 @@ pub struct Expectations {
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Healthy,
-    /// The cluster serves requests, but it has reduced redundancy, rejects writes or is slow, or
-    /// some applications cannot reach it.
+    /// The cluster serves requests, but it has reduced redundancy, rejects writes or is slow, some
+    /// applications cannot reach it, or its monitor would not report an outage.
     Degraded,
     /// The cluster cannot serve requests, because no leader is in contact with a quorum of voters.
     Unavailable,
@@ -85,6 +106,9 @@ pub struct ClusterStatus {
     pub leader_changes: u64,
     #[serde(with = "api::status::string")]
     pub chosen_slot: u64,
+    /// The largest lag of any follower. `None` if the lag of a follower is unknown.
+    #[serde(default)]
+    pub replication_lag_slots: Option<u64>,
     /// Memory used by the dataset.
     #[serde(default, with = "api::status::string")]
     pub store_bytes: u64,
@@ -98,7 +122,11 @@ pub struct ClusterStatus {
     /// `None` if none of the nodes whose status was read has scheduled backups.
     pub backup: Option<Backups>,
     pub rows: Vec<Row>,
-    pub hints: Vec<Hint>,
+    #[serde(rename = "companions", skip_serializing_if = "Services::is_empty", skip_deserializing)]
+    pub services: Services,
+    /// Root causes first.
+    #[serde(rename = "hints")]
+    pub problems: Vec<Problem>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +146,9 @@ pub struct Row {
     pub state: State,
     /// Why the node is down or unhealthy, or why its response is invalid.
     pub reason: Option<String>,
+    /// True if the node is down because an operator stopped it.
+    #[serde(default)]
+    pub is_stopped: bool,
     pub ballot: Option<Ballot>,
     pub chosen_slot: Option<String>,
     pub applied_slot: Option<String>,
@@ -160,24 +191,6 @@ pub enum State {
     Unexpected,
 }
 
-impl ClusterStatus {
-    /// Replaces the hint that suggests starting node `name` with `hint`. Used when the node is
-    /// known to be unable to start.
-    pub fn replace_start_hint(&mut self, name: &str, hint: Hint) {
-        if let Some(existing) = self.hints.iter_mut().find(|it| it.suggests_starting(name)) {
-            *existing = hint;
-        }
-    }
-
-    /// Replaces all hints about node `name`, which only describe symptoms, with the single hint
-    /// `root_cause`.
-    pub fn replace_hints_about(&mut self, name: &str, root_cause: Hint) {
-        let first = self.hints.iter().position(|it| it.is_about(name)).unwrap_or(self.hints.len());
-        self.hints.retain(|it| !it.is_about(name));
-        self.hints.insert(first, root_cause);
-    }
-}
-
 impl Health {
     /// Returns the exit code of `paxosctl status`.
     pub fn exit_code(self) -> u8 {
@@ -198,47 +211,40 @@ impl fmt::Display for Health {
     }
 }
 
-/// Evaluates the cluster's health. The resulting table rows are in the same order as `samples`.
-pub fn evaluate(samples: &[Sample], expectations: &Expectations) -> ClusterStatus {
-    // Check for modified binaries before discarding other clusters' nodes. Otherwise a compromised
-    // host could hide a modified binary by claiming to belong to another cluster.
-    let changed_binaries = samples.iter().filter_map(findings::check_modified_binary);
-    let samples = reject_other_clusters(samples, expectations);
+/// Evaluates the cluster's health. The resulting rows are in the same order as the nodes.
+pub fn evaluate(observations: &Observations, expectations: &Expectations) -> ClusterStatus {
+    let samples = reject_other_clusters(&observations.nodes, expectations);
     let view = View::new(&samples, expectations);
     let rows: Vec<Row> = samples.iter().map(|sample| view.row(sample)).collect();
-    let contradictions = hints::find_contradictions(&view.statuses);
+    let services = Services(observations.services.clone());
     let leader = view.acknowledged_leader();
-    // A learner that has not caught up does not degrade the cluster.
-    let is_ok =
-        |row: &Row| row.reason.is_none() || (row.via.is_some() && row.state == State::Learner);
-    let voters = view.configuration.voters().count();
-    let findings = view.findings();
-    let worst = findings.first().map_or(Severity::Advice, |finding| finding.severity);
-    let has_urgent_finding = worst < Severity::Advice;
-    let verdict = if !contradictions.is_empty() {
-        Health::Divergent
-    } else if leader.is_none() && view.unread_nodes_may_serve(&samples) {
-        Health::Unknown
-    } else if leader.is_none() {
-        Health::Unavailable
-    } else if view.healthy.len() < voters || !rows.iter().all(is_ok) || has_urgent_finding {
-        Health::Degraded
-    } else {
-        Health::Healthy
-    };
-    let headroom = match leader {
-        Some(_) => view.healthy.len().saturating_sub(view.quorum),
-        None => 0,
-    };
-    let insecure: BTreeSet<_> = view.statuses.iter().flat_map(|status| &status.insecure).collect();
-    let mut hints: Vec<Hint> = contradictions.into_iter().map(Hint::from).collect();
-    hints.extend(view.hints(&samples, &rows, verdict, &findings));
-    hints.extend(changed_binaries.map(|finding| finding.hint()));
-    // A node that is not a member counts towards the total only if it responds.
+
+    let mut observed = view.cluster_problems(&rows);
+    // Use the original samples. Otherwise a compromised host could hide a modified binary by
+    // claiming to belong to another cluster.
+    observed.extend(observations.nodes.iter().filter_map(findings::check_modified_binary));
+    observed.extend(services.problems(&view));
+    let symptoms = unread::problems(&view, &rows, &services, &[]);
+    let worst = observed.iter().chain(&symptoms).map(|problem| problem.severity).min();
+    let verdict = verdict(&view, &rows, worst.unwrap_or(Severity::Warning));
+
+    let mut problems = host_problems(&observations.from_hosts, &rows, verdict);
+    // A node that is down explains more than anything that the running nodes report.
+    let position = problems.len();
+    problems.extend(observed);
+    let unexplained = unread::problems(&view, &rows, &services, &problems);
+    problems.splice(position..position, unexplained);
+    let mut problems = triage::triage(&view, problems);
+    if leader.is_none() && problems.iter().all(Problem::is_warning) {
+        problems.insert(0, view.unexplained_outage());
+    }
+
+    // A node that is not a member counts toward the total only if it responds.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();
     let unreadable = samples.iter().filter(|sample| view.is_alive_but_unread(sample)).count();
     let most_advanced = view.members().max_by_key(|status| status.applied_slot);
+    let insecure: BTreeSet<_> = view.statuses.iter().flat_map(|status| &status.insecure).collect();
     ClusterStatus {
         schema_version: SCHEMA_VERSION,
         cluster: expectations.cluster.clone(),
@@ -246,10 +252,12 @@ pub fn evaluate(samples: &[Sample], expectations: &Expectations) -> ClusterStatu
         up: view.statuses.len() + unreadable,
         unreadable,
         total,
-        headroom,
-        voters,
+        headroom: leader.as_ref().map_or(0, |_| view.healthy.len().saturating_sub(view.quorum)),
+        voters: view.configuration.voters().count(),
         voters_missing: view.quorum.saturating_sub(view.readable_voter_count()),
-        rejects_writes: leader.is_some() && worst == Severity::RejectsWrites,
+        rejects_writes: leader.is_some()
+            && problems.iter().any(|problem| problem.severity == Severity::RejectsWrites),
+        replication_lag_slots: leader.as_ref().and_then(|_| view.largest_lag_slots()),
         leader,
         leader_changes: view.statuses.iter().map(|status| status.leader_changes).max().unwrap_or(0),
         chosen_slot: view.statuses.iter().map(|status| status.chosen_slot).max().unwrap_or(0),
@@ -259,8 +267,50 @@ pub fn evaluate(samples: &[Sample], expectations: &Expectations) -> ClusterStatu
         insecure: insecure.into_iter().cloned().collect(),
         backup: Backups::from_statuses(&view.statuses),
         rows,
-        hints,
+        services,
+        problems,
     }
+}
+
+/// Returns the verdict, given the severity of the `worst` problem.
+fn verdict(view: &View<'_>, rows: &[Row], worst: Severity) -> Health {
+    // A learner that has not caught up does not degrade the cluster.
+    let is_ok =
+        |row: &Row| row.reason.is_none() || (row.via.is_some() && row.state == State::Learner);
+    let has_leader = view.acknowledged_leader().is_some();
+    if worst == Severity::Safety {
+        Health::Divergent
+    } else if !has_leader && view.unread_nodes_may_serve() {
+        Health::Unknown
+    } else if !has_leader {
+        Health::Unavailable
+    } else if worst < Severity::Warning
+        || view.failing_voters().next().is_some()
+        || !rows.iter().all(is_ok)
+    {
+        Health::Degraded
+    } else {
+        Health::Healthy
+    }
+}
+
+/// Returns the problems found on the hosts that agree with what the nodes report.
+fn host_problems(found: &[Problem], rows: &[Row], verdict: Health) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for mut problem in found.iter().cloned() {
+        let state = rows.iter().find(|row| problem.host() == Some(&row.node)).map(|row| row.state);
+        // The recorded start error may come from an earlier run of the node.
+        if problem.relation == Relation::Diagnosis
+            && matches!(state, Some(State::Loading | State::Crashing))
+        {
+            continue;
+        }
+        if verdict == Health::Healthy || state == Some(State::NonMember) {
+            problem.severity = Severity::Warning;
+        }
+        problems.push(problem);
+    }
+    problems
 }
 
 /// Returns a copy of `samples` in which any node that belongs to another cluster has an error

@@ -1,9 +1,11 @@
-//! Hints about differences between the inventory and the cluster's membership.
+//! Differences between the inventory and the cluster's membership.
 
 use std::collections::BTreeSet;
 
-use api::messages::{Command, Message, Verb, message};
+use api::messages::{Command, Verb, message};
 use api::status::{Configuration, Member, MemberRole};
+
+use crate::health::{Problem, Relation, Severity};
 
 /// A node's entry in the inventory.
 #[derive(Clone, Copy, Debug)]
@@ -22,28 +24,28 @@ pub struct Replacement<'a> {
     is_new_reachable: bool,
 }
 
-/// Returns a hint for each difference between the `inventory` and the cluster configuration. A new
-/// host and a voter that is gone share one hint, which suggests `member replace`.
+/// Returns a problem for each difference between the `inventory` and the cluster configuration. A new
+/// host and a voter that is gone share one problem, which suggests `member replace`.
 ///
 /// `reachable` has the id of each node whose host shows a sign of life, even if the node is stopped
 /// or is not in the inventory.
-pub fn hints(
+pub fn differences(
     inventory: &[ListedHost<'_>],
     reachable: &BTreeSet<u32>,
     current: &Configuration,
-) -> Vec<Message> {
+) -> Vec<Problem> {
     let replacements = replacements(inventory, reachable, current);
     let is_covered = |id: u32| replacements.iter().any(|it| it.old.id == id || it.new.id == id);
-    let mut hints = Vec::from_iter(replacements.iter().map(Replacement::hint));
+    let mut problems = Vec::from_iter(replacements.iter().map(Replacement::problem));
     for host in inventory.iter().filter(|host| !is_covered(host.id)) {
-        hints.extend(difference_hint(host.name, host.id, host.role, current));
+        problems.extend(difference(host.name, host.id, host.role, current));
     }
     for member in current.members.iter().filter(|member| !is_covered(member.id)) {
         if inventory.iter().all(|host| host.id != member.id) {
-            hints.push(not_in_inventory_hint(member));
+            problems.push(not_in_inventory(member));
         }
     }
-    hints
+    problems
 }
 
 /// Pairs the voters that are not `reachable` with the hosts that the `inventory` lists as voters,
@@ -79,72 +81,76 @@ impl Replacement<'_> {
         Verb::MemberReplace.with(&self.old.name).with(self.new.name)
     }
 
-    pub fn hint(&self) -> Message {
+    /// Returns the problem of the old voter, with the next step toward replacing it.
+    pub fn problem(&self) -> Problem {
         let ListedHost { name, id, .. } = self.new;
-        let when = match self.is_new_reachable {
-            true => String::new(),
-            false => format!(" once you can log in to {name}"),
+        let cause = format!("{}, and {name} (id {id}) is not a voter yet", self.describe_old());
+        // `member replace` needs an ssh login to the new host.
+        let next_step = match self.is_new_reachable {
+            true => message!(self.command(), " replaces it"),
+            false => message!(Verb::Trust.on(name), " prepares {name} for `member replace`"),
         };
-        message!(
-            self.describe_old(),
-            ", and {name} (id {id}) is not a voter yet. If the old voter is gone for good, ",
-            self.command(),
-            " replaces it{when}"
-        )
-        .about(name)
+        Problem::new(Severity::Unreliable, cause)
+            .about(&self.old.name)
+            .related(Relation::Diagnosis)
+            .advise(message!("if the old voter is gone for good, ", next_step))
     }
 }
 
-/// Compares a host in the inventory with the cluster configuration, and returns a hint if they
+fn warning(name: &str, cause: String) -> Problem {
+    Problem::new(Severity::Warning, cause).about(name)
+}
+
+/// Compares a host in the inventory with the cluster configuration, and returns a problem if they
 /// differ. `expected_role` is the host's role in the inventory, if known.
-pub fn difference_hint(
+pub fn difference(
     name: &str,
     id: u32,
     expected_role: Option<MemberRole>,
     current: &Configuration,
-) -> Option<Message> {
+) -> Option<Problem> {
     let Some(member) = current.member(id) else {
-        return Some(if current.removed.contains(&id) {
-            removed_hint(name, id)
-        } else {
-            message!(
-                "{name} (id {id}) is in the inventory, but not a member of the cluster: ",
-                Verb::MemberAdd.with(name),
-                " adds it"
-            )
-            .about(name)
-        });
+        if current.removed.contains(&id) {
+            return Some(removed(name, id));
+        }
+        let cause =
+            format!("{name} (id {id}) is in the inventory, but not a member of the cluster");
+        return Some(warning(name, cause).advise(message!(Verb::MemberAdd.with(name), " adds it")));
     };
-    let hint = match (member.role, expected_role?) {
-        (MemberRole::Learner, MemberRole::Voter) => Some(message!(
-            "{name} is a learner, but a voter in the inventory: ",
-            Verb::MemberPromote.with(name),
-            " makes it a voter"
-        )),
-        (MemberRole::Voter, MemberRole::Learner) => Some(message!(
-            "{name} is a voter, but a learner in the inventory. A voter cannot be demoted to a \
-                 learner: write role = \"voter\" in the inventory, or remove the node with ",
-            Verb::MemberRemove.with(name)
-        )),
+    match (member.role, expected_role?) {
+        (MemberRole::Learner, MemberRole::Voter) => Some(
+            warning(name, format!("{name} is a learner, but a voter in the inventory"))
+                .advise(message!(Verb::MemberPromote.with(name), " makes it a voter")),
+        ),
+        (MemberRole::Voter, MemberRole::Learner) => Some(
+            warning(name, format!("{name} is a voter, but a learner in the inventory")).advise(
+                message!(
+                    "a voter cannot be demoted to a learner. Write role = \"voter\" in the \
+                     inventory, or remove the node with ",
+                    Verb::MemberRemove.with(name)
+                ),
+            ),
+        ),
         _ => None,
-    };
-    hint.map(|hint| hint.about(name))
+    }
 }
 
-/// Returns the hint for a host in the inventory that was removed from the cluster.
-pub fn removed_hint(name: &str, id: u32) -> Message {
-    message!(
-        "{name} (id {id}) was removed from the cluster, and its id can never be reused. Delete its \
-         [[host]] from the inventory, because paxosctl trusts every host listed there"
+/// Reports a host in the inventory that was removed from the cluster.
+pub fn removed(name: &str, id: u32) -> Problem {
+    let cause =
+        format!("{name} (id {id}) was removed from the cluster, and its id can never be reused");
+    warning(name, cause).advise(
+        "delete its [[host]] from the inventory, because paxosctl trusts every host listed there",
     )
-    .about(name)
 }
 
-pub fn not_in_inventory_hint(Member { name, id, .. }: &Member) -> Message {
-    message!(
-        "{name} (id {id}) is a member of the cluster, but not in the inventory: add its [[host]] \
-         to the inventory, or remove the node with ",
+pub fn not_in_inventory(Member { name, id, role, .. }: &Member) -> Problem {
+    let cause = format!("{name} (id {id}) is a member of the cluster, but not in the inventory");
+    // The member's status was not read, so a voter does not count toward the quorum.
+    let severity =
+        if *role == MemberRole::Voter { Severity::Unreliable } else { Severity::Warning };
+    Problem::new(severity, cause).about(name).advise(message!(
+        "add its [[host]] to the inventory, or remove the node with ",
         Verb::MemberRemove.with(name)
-    )
-    .about(name)
+    ))
 }

@@ -3,13 +3,16 @@
 
 mod terms;
 
-use api::format::{group_digits, millis, used_percent};
+use api::format::{group_digits, millis, pluralize, used_percent};
+use api::service::Role;
 use api::status::{Event, EventKind, NodeStatus, newest_configuration};
 use serde::Serialize;
 
 use crate::graphs::{self, Point};
-use crate::health::{self, ClusterStatus, Expectations, Health, Row, State};
-use crate::sample::Sample;
+use crate::health::{
+    self, ClusterStatus, Expectations, Health, Observations, Row, ServiceState, State,
+};
+use crate::sample::{Failure, Sample, ServiceSample};
 use crate::timeline::{self, PastEvent};
 
 pub use terms::Term;
@@ -21,13 +24,15 @@ pub struct Overview {
     pub seen_from: String,
     pub cluster: String,
     pub verdict: Health,
-    /// What the verdict means for clients.
-    pub meaning: &'static str,
-    /// The segments of `paxosctl status`'s first line, except for the cluster name and the verdict.
+    /// The reason for the verdict, as a sentence.
+    pub meaning: String,
     pub facts: Vec<String>,
-    /// What to do, most urgent first.
-    pub hints: Vec<String>,
+    /// Root causes first.
+    pub problems: Vec<Problem>,
     pub nodes: Vec<Node>,
+    pub services: Vec<Service>,
+    /// The critical alerts that are firing, or `None` if this node cannot read the monitor.
+    pub alerts: Option<Vec<String>>,
     pub graphs: Vec<Graph>,
     /// The time between two values of a graph.
     pub graph_step_ms: u64,
@@ -38,12 +43,31 @@ pub struct Overview {
 }
 
 #[derive(Clone, Debug, Serialize)]
+pub struct Problem {
+    pub cause: String,
+    pub advice: Option<String>,
+    pub is_warning: bool,
+}
+
+/// A gateway or the monitor.
+#[derive(Clone, Debug, Serialize)]
+pub struct Service {
+    pub name: String,
+    pub role: Role,
+    pub host: String,
+    pub state: ServiceState,
+    pub state_text: &'static str,
+    /// What the service is doing, or why its state is unknown.
+    pub detail: String,
+}
+
+#[derive(Clone, Debug, Serialize)]
 pub struct Node {
     pub name: String,
     pub host: String,
     pub state: State,
-    /// The state as `paxosctl status` prints it.
-    pub state_text: String,
+    /// The role of a running node, otherwise its state.
+    pub state_text: &'static str,
     pub reason: Option<String>,
     /// This node's version, if most nodes run a different one.
     pub other_version: Option<String>,
@@ -139,8 +163,9 @@ const MEASURES: [Measure; 6] = [
 ];
 
 /// Evaluates the cluster as `paxosctl status` does. `own_id` is the id of the node that collected
-/// the samples. `histories` holds each node's recorded graph points.
-pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Overview {
+/// the observations. `histories` holds each node's recorded graph points.
+pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u32) -> Overview {
+    let samples = &observations.nodes;
     let statuses: Vec<&NodeStatus> = samples.iter().filter_map(status_of).collect();
     let configuration = newest_configuration(statuses.iter().copied()).cloned().unwrap_or_default();
     let seen_from = statuses.iter().find(|status| status.id == own_id);
@@ -149,30 +174,30 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
         max_lag_slots: 0,
         voters: configuration.voters().map(|voter| voter.id).collect(),
     };
-    let cluster_status = health::evaluate(samples, &expectations);
-    let mut hints: Vec<String> = cluster_status.hints.iter().map(ToString::to_string).collect();
-    let mut meaning = cluster_status.verdict.meaning();
-    if let Some(isolation_hint) = seen_from.and_then(|status| status.isolation.clone()) {
-        meaning = "This node is isolated: it cannot reach any other node.";
-        // Show the isolation hint first only if the cluster's health is unknown. If the other nodes
-        // are known to be down, starting them is more urgent.
-        let is_most_urgent = cluster_status.verdict == Health::Unknown;
-        hints.insert(if is_most_urgent { 0 } else { hints.len() }, isolation_hint);
+    let cluster_status = health::evaluate(observations, &expectations);
+    let mut problems = Vec::from_iter(cluster_status.problems.iter().map(Problem::from));
+    let mut meaning = format!("{}.", cluster_status.explanation());
+    if let Some(cause) = seen_from.and_then(|status| status.isolation.clone()) {
+        meaning = "This node is isolated: it cannot reach any other node.".to_owned();
+        // Show the isolation first only if the cluster's health is unknown. If the other nodes are
+        // known to be down, starting them is more urgent.
+        let index = if cluster_status.verdict == Health::Unknown { 0 } else { problems.len() };
+        problems.insert(index, Problem { cause, advice: None, is_warning: false });
     }
     let events = timeline::merge(&statuses, own_id).into_iter().map(TimelineEvent::from).collect();
     Overview {
         seen_from: configuration.name_of(own_id),
         meaning,
-        // Skip the first two headline segments (cluster name and verdict), which have their own
-        // fields.
-        facts: cluster_status.headline_segments().split_off(2),
+        facts: cluster_status.facts(),
+        services: cluster_status.services.0.iter().map(Service::from).collect(),
+        alerts: cluster_status.services.alerts().map(|alerts| alerts.critical.clone()),
         nodes: nodes(samples, &cluster_status.rows),
         graphs: build_graphs(&cluster_status, &graphs::merge(histories)),
         graph_step_ms: graphs::STEP_MS,
         events,
         cluster: cluster_status.cluster,
         verdict: cluster_status.verdict,
-        hints,
+        problems,
         terms: terms::TERMS,
     }
 }
@@ -180,37 +205,52 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
 /// Returns the page's three graphs, with current values from `cluster_status` and history from
 /// `points`.
 fn build_graphs(cluster_status: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
-    let graph = |name, text, value: fn(&Point) -> Option<u64>| Graph {
+    let [leader_changes, chosen_slots, lag] = cluster_status.statistics();
+    let graph = |(name, text), value: fn(&Point) -> Option<u64>| Graph {
         name,
         text,
         values: points.iter().map(value).collect(),
         begins_at_zero: false,
     };
-    let lags = cluster_status.rows.iter().filter_map(|row| Some((row.lag_slots?, &row.node)));
-    let should_follow = |row: &&Row| !matches!(row.state, State::Leader | State::NonMember);
-    let largest_lag_text = match lags.max() {
-        _ if cluster_status
-            .rows
-            .iter()
-            .filter(should_follow)
-            .any(|row| row.lag_slots.is_none()) =>
-        {
-            "unknown".to_owned()
-        }
-        None => "-".to_owned(),
-        Some((0, _)) => "0".to_owned(),
-        Some((slots, node)) => format!("{} ({node})", group_digits(slots)),
-    };
     vec![
-        graph("leader changes", group_digits(cluster_status.leader_changes), |point| {
-            point.leader_changes
-        }),
-        graph("chosen slots", group_digits(cluster_status.chosen_slot), |point| point.chosen_slot),
-        Graph {
-            begins_at_zero: true,
-            ..graph("replication lag", largest_lag_text, |point| point.lag_slots)
-        },
+        graph(leader_changes, |point| point.leader_changes),
+        graph(chosen_slots, |point| point.chosen_slot),
+        Graph { begins_at_zero: true, ..graph(lag, |point| point.lag_slots) },
     ]
+}
+
+impl From<&health::Problem> for Problem {
+    fn from(problem: &health::Problem) -> Problem {
+        Problem {
+            cause: problem.cause.to_string(),
+            advice: problem.advice().map(ToString::to_string),
+            is_warning: problem.is_warning(),
+        }
+    }
+}
+
+impl From<&ServiceSample> for Service {
+    fn from(service: &ServiceSample) -> Service {
+        let detail = match (&service.outcome, service.role) {
+            (Ok(status), Role::Gateway) => pluralize(status.client_count, "client"),
+            (Ok(status), Role::Monitor) => {
+                let scraped = status.target_count.saturating_sub(status.down_target_count);
+                format!("scrapes {scraped} of {}", pluralize(status.target_count, "target"))
+            }
+            (Err(failure @ Failure::NotChecked(_)), _) => {
+                format!("{failure}. `paxosctl status` checks it over ssh")
+            }
+            (Err(failure), _) => failure.to_string(),
+        };
+        Service {
+            name: service.name.clone(),
+            role: service.role,
+            host: service.host.clone(),
+            state: service.state(),
+            state_text: service.state_text(),
+            detail,
+        }
+    }
 }
 
 fn status_of(sample: &Sample) -> Option<&NodeStatus> {
@@ -230,7 +270,7 @@ fn nodes(samples: &[Sample], rows: &[Row]) -> Vec<Node> {
         name: row.node.clone(),
         host: row.host.clone(),
         state: row.state,
-        state_text: row.state_text(),
+        state_text: row.role_text().unwrap_or(row.state_text()),
         reason: row.reason.clone(),
         other_version: row.version.clone().filter(|_| row.version_drift),
         stats: columns.iter().map(|(values, measure)| measure.stat(values, index)).collect(),

@@ -1,5 +1,6 @@
-//! The result of reading one node's `/status` endpoint.
+//! The result of reading the `/status` endpoint of a node, a gateway or the monitor.
 
+use api::service;
 use api::status::NodeStatus;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +34,17 @@ pub struct Reading {
     pub via: Via,
 }
 
-/// Why a node's status could not be read. If ssh was tried after HTTP, the message contains both
+/// The status of a gateway or the monitor.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ServiceSample {
+    pub name: String,
+    pub role: service::Role,
+    /// The host's ssh address, for display.
+    pub host: String,
+    pub outcome: Result<service::Status, Failure>,
+}
+
+/// Why a status could not be read. If ssh was tried after HTTP, the message contains both
 /// errors. It may quote untrusted output from the host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", api::format::sanitize_text(.0))]
@@ -49,6 +60,14 @@ pub enum Failure {
     ConnectionRefused(String),
     /// The ssh login to the host works, but the node is not running.
     Stopped(String),
+    /// The process is not running, and its host has recorded that `paxosctl` stopped it.
+    #[error("an operator stopped it")]
+    StoppedByOperator,
+    /// The ssh login to the host works, but nothing was deployed there.
+    #[error("it is not installed")]
+    NotInstalled,
+    /// This view has no way to read the status, so the failure says nothing about the host.
+    NotChecked(String),
     /// The host rejects the ssh login, and its HTTP port cannot be read from this machine.
     LoginFailed(String),
     /// The node is starting up and still replaying its journal.

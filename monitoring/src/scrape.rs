@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::service;
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::{self, Response};
@@ -86,7 +87,28 @@ async fn scrape(
     Sample { target, outcome }
 }
 
-/// Classifies the error of an HTTP request to the node at `address`.
+/// Reads the status of the gateway or monitor `name` of `cluster` over HTTP. A refused connection
+/// means that the service is down. Any other failure is [`Failure::NotChecked`], because a firewall
+/// may block this port.
+pub async fn scrape_service(
+    cluster: &str,
+    name: &str,
+    address: &str,
+    timeout: Duration,
+) -> Result<service::Status, Failure> {
+    let response = http::get(address, "/status", timeout).await;
+    let response = response.map_err(|error| classify_error(address, &error));
+    let body = match response.and_then(|response| status_body(address, response)) {
+        Ok(body) => body,
+        Err(refused @ Failure::ConnectionRefused(_)) => return Err(refused),
+        Err(other) => return Err(Failure::NotChecked(other.to_string())),
+    };
+    let status =
+        service::Status::parse(&body).filter(|it| it.cluster == cluster && it.name == name);
+    status.ok_or_else(|| Failure::NotChecked(format!("{address}: another process responds")))
+}
+
+/// Classifies the error of an HTTP request to the process at `address`.
 fn classify_error(address: &str, error: &io::Error) -> Failure {
     let text = error.to_string().to_lowercase();
     // Omit the OS error number.

@@ -1,5 +1,8 @@
-//! Snapshot tests of the `paxosctl status` output for clusters in many conditions. Each test has
-//! its own snapshot file with the headline, the table, the hints and the exit code.
+//! Snapshot tests of the health model for clusters in many conditions. Each test has its own
+//! snapshot file with the headline, the nodes' states, the problems and the exit code.
+
+#[path = "health/services.rs"]
+mod services;
 
 use api::last_copy::InstallBlocker;
 use api::status::{
@@ -124,22 +127,34 @@ fn fill_disk(status: &mut NodeStatus) {
 }
 
 fn evaluate_demo(samples: &[Sample]) -> ClusterStatus {
-    evaluate(samples, &Expectations { cluster: "demo".into(), ..Expectations::default() })
+    evaluate(
+        &samples.to_vec().into(),
+        &Expectations { cluster: "demo".into(), ..Expectations::default() },
+    )
 }
 
 fn hints_of(status: &ClusterStatus) -> Vec<String> {
-    status.hints.iter().map(ToString::to_string).collect()
+    status.problems.iter().map(ToString::to_string).collect()
 }
 
 fn text(status: &ClusterStatus) -> String {
-    let mut lines = vec![status.headline()];
-    lines.extend(status.rows.iter().map(|row| row.cells().join("  ")));
-    for mut hint in status.hints.clone() {
-        hint.remove_up_or_start();
-        let rest = hint.to_string();
-        assert!(!rest.contains("`paxosctl up") && !rest.contains("`paxosctl start"), "{rest}");
+    let statistics = status.statistics().map(|(name, value)| format!("{name} {value}"));
+    let mut lines = vec![status.headline(), statistics.join("   "), status.facts().join("   ")];
+    for row in &status.rows {
+        let lag = row.lag_slots.map_or("-".to_owned(), |slots| slots.to_string());
+        let (role, state) = (row.role_text().unwrap_or("-"), row.state_text());
+        lines.push(format!("{}  {role}  {state}  lag {lag}", row.node));
     }
-    lines.extend(status.hints.iter().map(|hint| format!("hint: {hint}")));
+    for service in &status.services.0 {
+        lines.push(format!("{}  {}", service.name, service.state_text()));
+    }
+    for problem in &status.problems {
+        let label = if problem.is_warning() { "warning" } else { "problem" };
+        lines.push(format!("{label}: {}", problem.cause));
+        lines.extend(problem.advice().map(|advice| format!("   hint: {advice}")));
+    }
+    let has_problem = status.problems.iter().any(|problem| !problem.is_warning());
+    assert_eq!(has_problem, status.verdict != Health::Healthy, "{lines:#?}");
     lines.push(format!("exit {}", status.verdict.exit_code()));
     lines.join("\n")
 }
@@ -375,6 +390,22 @@ golden! {
         status(s, 3).install_blocker = Some(InstallBlocker::NoSpace);
         status(s, 3).store_bytes = 300 << 20;
     };
+    /// `restart` would refuse to run, because the other voters are not a quorum.
+    frozen_majority_is_stopped_instead_of_restarted: 3, |s| {
+        leaderless(s);
+        kill(s, 3);
+        failed(s, LEADER, Failure::Frozen);
+        failed(s, 3, Failure::Frozen);
+    };
+    /// `up -n n1` would refuse to restart n1 while n3 is down.
+    advice_that_needs_a_spare_voter_is_withheld: 3, |s| {
+        kill(s, 3);
+        status(s, 1).has_changed_binary = true;
+    };
+    rebuild_is_not_advised_without_a_leader: 3, |s| {
+        leaderless(s);
+        status(s, 1).has_lost_data = true;
+    };
     a_frozen_node: 3, |s| failed(s, 3, Failure::Frozen);
     another_version_is_drift: 3, |s| status(s, 3).version = "0.4.0".into();
     learner_that_is_catching_up_does_not_degrade: 4, |s| {
@@ -431,6 +462,24 @@ golden! {
     };
 }
 
+#[test]
+fn new_host_replaces_the_lost_one_instead_of_being_added() {
+    let new_host_states: [(fn(String) -> Failure, _); 2] =
+        [(Failure::LoginFailed, "check --trust -n n4"), (Failure::Stopped, "member replace n3 n4")];
+    for (failure, command) in new_host_states {
+        let mut samples = cluster(4);
+        (1..=4).for_each(|id| _ = status(&mut samples, id).configuration.members.pop());
+        kill(&mut samples, 3);
+        kill(&mut samples, 4);
+        failed(&mut samples, 3, Failure::Unreachable);
+        failed(&mut samples, 4, failure);
+        let expectations = Expectations { voters: (1..=4).collect(), ..Expectations::default() };
+        let problems = evaluate(&samples.into(), &expectations).problems;
+        let commands = problems.iter().map(|it| it.next_command().unwrap().to_string());
+        assert_eq!(Vec::from_iter(commands), [command]);
+    }
+}
+
 /// A member that cannot reach any other node gets a hint that says what to check.
 #[test]
 fn isolated_member_gets_a_next_step() {
@@ -478,15 +527,15 @@ fn member_without_support_for_a_store_version_is_named() {
     // node supports only version 1.
     for newest in [1, 0] {
         status(&mut samples, 3).store_version_newest = newest;
-        let judged = evaluate_demo(&samples);
-        let hint = "n3 supports store versions up to 1, while other nodes support up to 2: the store \
+        let evaluated = evaluate_demo(&samples);
+        let hint = "n3 supports store versions up to 1, while other nodes support up to 2, so the store \
              version cannot be raised";
         assert!(
-            judged.hints.len() == 1 && hints_of(&judged)[0].starts_with(hint),
+            evaluated.problems.len() == 1 && hints_of(&evaluated)[0].starts_with(hint),
             "{:?}",
-            judged.hints
+            evaluated.problems
         );
-        assert_eq!(judged.verdict, Health::Healthy);
+        assert_eq!(evaluated.verdict, Health::Healthy);
     }
     status(&mut samples, 1).configuration.number = 1;
     status(&mut samples, 1).configuration.store_version = 2;
@@ -510,9 +559,9 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_cpu() {
         for (id, (working, waiting)) in [LEADER, 1, 3].into_iter().zip(loads) {
             status(&mut samples, id).loop_load = Some(LoopLoad { working, waiting });
         }
-        let judged = evaluate_demo(&samples);
-        assert_eq!(judged.verdict == Health::Healthy, judged.hints.is_empty());
-        hints_of(&judged).concat()
+        let evaluated = evaluate_demo(&samples);
+        assert_eq!(evaluated.verdict == Health::Healthy, evaluated.problems.is_empty());
+        hints_of(&evaluated).concat()
     };
     let slow = hints([(0.2, 0.8), (0.03, 0.2), (0.03, 0.0)]);
     assert!(
@@ -532,9 +581,9 @@ fn slow_previous_leader_is_reported_with_the_cause_and_is_not_recommended() {
         status(&mut samples, 1).sync_p99_us = Some(1);
         status(&mut samples, 1).resignation =
             Some(api::status::Resignation { waiting, ..Default::default() });
-        let judged = evaluate_demo(&samples);
-        let hints = hints_of(&judged).concat();
-        assert_eq!(judged.verdict, Health::Healthy);
+        let evaluated = evaluate_demo(&samples);
+        let hints = hints_of(&evaluated).concat();
+        assert_eq!(evaluated.verdict, Health::Healthy);
         assert!(hints.contains("n1 stepped down as leader") && hints.contains(cause), "{hints}");
         assert!(hints.contains("member lead n3`"), "{hints}");
     }
@@ -554,9 +603,9 @@ fn forged_status_cannot_hide_a_modified_binary_on_another_node() {
     // Now evaluate only n2 and n3. The UUID forged by n3 wins the tie, so n2 appears to belong to
     // another cluster.
     status(&mut samples, 3).cluster_uuid = "z".to_owned();
-    let judged = evaluate_demo(&samples[1..]);
-    assert_eq!(judged.rows[0].state, State::Unexpected);
-    assert!(hints_of(&judged).concat().contains("the node binary on n2 was modified"));
+    let evaluated = evaluate_demo(&samples[1..]);
+    assert_eq!(evaluated.rows[0].state, State::Unexpected);
+    assert!(hints_of(&evaluated).concat().contains("the node binary on n2 was modified"));
 }
 
 #[test]

@@ -34,9 +34,24 @@ pub fn millis(us: u64) -> String {
     }
 }
 
-/// Formats bytes as mebibytes, such as `1.5 MiB`.
+/// Formats bytes as mebibytes, such as `1.5 MiB`. The hosts' histories store settings in this form.
 pub fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+/// Formats bytes with a suitable unit, such as `512 B`, `1.5 MiB` or `11.8 GiB`.
+pub fn size(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    match bytes.checked_ilog(1_024).unwrap_or(0) {
+        0 => format!("{bytes} B"),
+        power => {
+            format!(
+                "{:.1} {}",
+                bytes as f64 / 1_024_u64.pow(power) as f64,
+                UNITS[power as usize - 1]
+            )
+        }
+    }
 }
 
 /// Replaces shell metacharacters with `_`. Users paste suggested commands into a shell, and those
@@ -134,6 +149,8 @@ mod tests {
         assert_eq!(groups, ["0", "7", "999", "1 000", "1 203 918"]);
         let times = [0, 320, 1_000, 1_540, 41_000, 61_000, 15_120_000, 180_000_000].map(duration);
         assert_eq!(times, ["0ms", "320ms", "1s", "1.5s", "41s", "1m1s", "4h12m", "2d2h"]);
+        let sizes = [0, 1_023, 1_536, 2 << 20, 12_636_808_806, u64::MAX].map(size);
+        assert_eq!(sizes, ["0 B", "1023 B", "1.5 KiB", "2.0 MiB", "11.8 GiB", "16.0 EiB"]);
         assert_eq!([80, 450, 2_100, 41_900].map(millis), ["0.0ms", "0.4ms", "2.1ms", "41ms"]);
     }
 }

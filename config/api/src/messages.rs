@@ -29,6 +29,7 @@ verbs! {
     Check: "check", "";
     Trust: "check --trust", "";
     TrustNewKey: "check --trust", "--replace";
+    Status: "status", "";
     Up: "up", "";
     UpNoRestart: "up --no-restart", "";
     UpFinish: "up --finish", "";
@@ -50,6 +51,11 @@ verbs! {
     MemberRebuild: "member rebuild", "";
     MemberLead: "member lead", "";
     MemberSettings: "member settings", "";
+    UserAdd: "user add", "";
+    MonitorPage: "monitor page", "";
+    TestAlert: "monitor test-alert", "";
+    DebugBundle: "debug bundle", "";
+    Backup: "backup", "";
     Restore: "restore", "";
     Recover: "recover", "";
     Skip: "skip", "";

@@ -3,6 +3,7 @@
 //!
 //! Other releases read all of these types, so only add fields, and give each a default.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,6 +16,35 @@ use crate::receivers::Receivers;
 
 /// The name of the Prometheus component, which is a monitor's only required component.
 pub const PROMETHEUS: &str = "prometheus";
+
+/// The file in a node's deploy directory that holds a JSON array of [`Listing`]s.
+pub const LISTINGS_FILE: &str = "services.json";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Gateway,
+    Monitor,
+}
+
+/// Prints the same name as in JSON.
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// A gateway or the monitor, as a node's status page knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    pub name: String,
+    pub role: Role,
+    /// The host's ssh address, for display.
+    pub host: String,
+    /// The address of its `/status` endpoint, as host:port. `None` if the endpoint only listens on
+    /// the loopback interface of another machine.
+    pub http: Option<String>,
+}
 
 /// A gateway's or monitor's settings file. It is read only at startup, so a change requires a
 /// restart, and is rolled back unless `paxosctl` confirms it.

@@ -512,6 +512,13 @@ impl NodeStatus {
         (!slots.is_empty()).then_some(slots)
     }
 
+    /// Returns the leader's report on how far member `id` is behind. This is the only definition of
+    /// replication lag. `None` if this node is not the leader, or does not know that member's lag.
+    pub fn lag_of(&self, id: u32) -> Option<&Peer> {
+        let peer = self.peers.iter().find(|peer| peer.id == id && !peer.lag_is_unknown);
+        peer.filter(|_| self.role == Role::Leader)
+    }
+
     /// Returns the version and the build, such as `0.1.0+eb9f2c31aabb`.
     pub fn version_and_build(&self) -> String {
         match self.build.as_str() {

@@ -5,13 +5,19 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::messages::{Message, Verb, message};
+
 use crate::format::read_name;
 
 /// The ACL rules that grant all permissions.
 pub const ALL_PERMISSIONS: &str = "~* &* +@all";
 /// The hint for a cluster that has no users yet.
-pub const NO_USERS_HINT: &str = "no client can authenticate, because the cluster has no users: \
-                            `paxosctl user add app` adds one and prints its password";
+pub const NO_USERS: &str = "no client can authenticate, because the cluster has no users";
+
+/// Returns the advice for [`NO_USERS`].
+pub fn add_one() -> Message {
+    message!(Verb::UserAdd.with("app"), " adds one and prints its password")
+}
 
 /// One node's complete response.
 #[derive(Clone, Debug, Serialize, Deserialize)]

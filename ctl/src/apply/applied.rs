@@ -126,7 +126,9 @@ impl<'a> Applied<'a> {
             // The error from `into_result` has the next command.
             return false;
         }
-        for (risk, names) in &self.postponed {
+        // A service that an operator has stopped is not unfinished work.
+        for (risk, names) in self.postponed.iter().filter(|(risk, _)| **risk != RiskKind::UndoStop)
+        {
             let follow_up = command.clone().on_all(names).with(format!("--allow {risk}"));
             context.ui.say(format!("still to do: {} {follow_up}", context.ui.paxosctl));
         }

@@ -3,54 +3,64 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::format::{pluralize, summarize_names};
-use deploy::plan::{Group, Line, Operation, Plan, Risk, RiskKind, Sign};
-use hosts::Role;
+use deploy::plan::{Group, Line, Operation, Plan, Risk, RiskKind, Sign, short_lines};
+use hosts::{Inventory, Role};
 
 use super::GroupPlan;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::{Style, Ui};
 
-/// Prints the node plan or the service plans. Services with identical plans are listed together.
-/// `failed_count` is the number of services that could not be planned.
-pub(super) fn show(context: &Context, plans: &[GroupPlan<'_>], failed_count: usize) {
+/// Prints the node plan or the service plans. `failed_count` is the number of services that could
+/// not be planned.
+pub(super) fn show(
+    context: &Context,
+    inventory: &Inventory,
+    plans: &[GroupPlan<'_>],
+    failed_count: usize,
+) {
     let print = |text: String| {
         if !context.is_json() {
-            context.ui.data_wrapped(text);
+            context.ui.data_wrapped(context.ui.complete_hint(&text));
         }
     };
-    let mut hosts_by_plan: BTreeMap<Vec<Line>, Vec<&str>> = BTreeMap::new();
-    for GroupPlan { group, plan, .. } in plans {
-        match group {
-            Group::Nodes => return print(plan_with_summary(context, plan)),
-            Group::Service(_) if plan.is_empty() => {}
-            Group::Service(host) => {
-                hosts_by_plan.entry(plan.lines_without_name()).or_default().push(&host.name)
-            }
-        }
+    // In a dry run, the plan is the result.
+    let shows_all_steps = context.global.verbose > 0 || context.global.dry_run;
+    if let [GroupPlan { group: Group::Nodes, plan, .. }] = plans {
+        let plan = Plan { notes: context.ui.merge_messages(plan.notes.clone()), ..plan.clone() };
+        let lines = if shows_all_steps {
+            plan.lines_with_names()
+        } else {
+            short_lines(&[&plan], inventory)
+        };
+        let gap = if shows_all_steps && !lines.is_empty() { "\n" } else { "" };
+        return print(colorize_plan(context, &lines) + gap + &plan.summary());
     }
     context.ui.warn_all(plans.iter().flat_map(|it| it.plan.notes.clone()));
-    for (lines, names) in &hosts_by_plan {
-        print(format!("\nPlan for {}:\n{}", names.join(", "), colorize_plan(context, lines)));
-    }
-    if hosts_by_plan.is_empty() && !plans.is_empty() {
+    let changing = plans.iter().filter(|it| !it.plan.is_empty());
+    let changing = Vec::from_iter(changing.map(|it| Plan { notes: Vec::new(), ..it.plan.clone() }));
+    if changing.is_empty() && !plans.is_empty() {
         let failure_note = match failed_count {
             0 => String::new(),
             count => format!(" {} could not be planned.", pluralize(count, "other host")),
         };
         print(format!("No changes for {}.{failure_note}", summarize_host_names(plans)));
+    } else if shows_all_steps {
+        // Services with identical plans are listed together.
+        let mut hosts_by_plan: BTreeMap<Vec<Line>, Vec<&str>> = BTreeMap::new();
+        for plan in &changing {
+            hosts_by_plan.entry(plan.lines_without_name()).or_default().push(&plan.hosts[0].name);
+        }
+        for (lines, names) in &hosts_by_plan {
+            print(format!("\nPlan for {}:\n{}", names.join(", "), colorize_plan(context, lines)));
+        }
+    } else if !changing.is_empty() {
+        print(colorize_plan(context, &short_lines(&Vec::from_iter(&changing), inventory)));
     }
 }
 
-fn summarize_host_names(all: &[GroupPlan<'_>]) -> String {
+pub(super) fn summarize_host_names(all: &[GroupPlan<'_>]) -> String {
     summarize_names(all.iter().flat_map(|it| &it.plan.hosts).map(|host| &host.name), all.len())
-}
-
-fn plan_with_summary(context: &Context, plan: &Plan) -> String {
-    let plan = Plan { notes: context.ui.merge_messages(plan.notes.clone()), ..plan.clone() };
-    let text = context.ui.complete_hint(&colorize_plan(context, &plan.lines_with_names()));
-    let gap = if text.is_empty() { "" } else { "\n" };
-    text + gap + &plan.summary()
 }
 
 /// Colors each line of a plan according to whether it is an addition, removal, update or warning.

@@ -59,7 +59,7 @@ impl LockWait {
             self.wait_until_free(context, fleet).await;
             lock::await_last_requests(fleet, progress).await;
             let outcome = under_lock(inventory, fleet, command, progress, &work).await;
-            context.ui.finish_progress();
+            context.end_progress();
             match outcome {
                 // Another command took the lock first. Go back to waiting.
                 Err(error) if error.kind == Kind::Lock && self.may_wait(context) => {}

@@ -86,7 +86,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
     let tls =
         if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
-    // With `-v`, logging is already initialized.
+    // With `-vv`, logging is already initialized.
     let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options =
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };

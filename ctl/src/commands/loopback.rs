@@ -12,18 +12,20 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use deploy::remote::ssh::quote_path;
 use hosts::Inventory;
-use serde_json::Value;
+use monitoring::health::{ClusterStatus, Health};
 use tokio::process::Command;
 
 use crate::cli::DEFAULT_INVENTORY;
+use crate::commands::status::{self, StatusReader};
 use crate::error::{Error, Kind, Result, file_error, internal};
 use crate::files::{check_owner, write_atomically};
 use crate::job::Context;
 use crate::local::loopback::{Loopback, inventory, sshd};
 use crate::local::setup;
 
-/// Prometheus needs a few seconds for its first scrapes.
-const FIRST_SCRAPE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Prometheus needs a few seconds for its first scrapes, and an alert needs a minute to clear.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Operate a local cluster through a private sshd. The cluster is tied to the current directory.
 #[derive(Debug, Subcommand)]
@@ -69,16 +71,21 @@ async fn up(
     loopback.create()?;
     let inventory = prepare_inventory(&loopback, base_port, context).await?;
     // In a container, /var/tmp may be on a volatile file system.
-    let code = run_paxosctl(&["up", "--yes", "--allow", "volatile-storage,undo-stop"]).await?;
+    let mut arguments =
+        vec!["up", "--yes", "--allow", "volatile-storage,undo-stop", "--no-summary"];
+    arguments.extend((context.global.verbose > 0).then_some("-v"));
+    let code = run_paxosctl(&arguments).await?;
     if code != ExitCode::SUCCESS {
         return Ok(code);
     }
-    let status = wait_until_monitored(context).await?;
+    context.ui.set_hosts(&inventory);
+    let status = wait_until_monitored(&inventory, context).await?;
     context.ui.data("");
-    let code = run_paxosctl(&["status"]).await?;
-    let Some(status) = status else { return Ok(code) };
-    context.ui.data(instructions(&inventory, &status, context));
-    Ok(ExitCode::SUCCESS)
+    status::show(context, &status);
+    if status.verdict == Health::Healthy {
+        context.ui.data(instructions(&inventory, &status, context));
+    }
+    Ok(status.verdict.exit_code().into())
 }
 
 /// Writes the inventory if it does not exist yet, checks its ports, and starts the sshd.
@@ -121,10 +128,9 @@ async fn prepare_inventory(
             .hint("add a line `port = NUMBER` under [defaults.ssh]")
     })?;
     if sshd::start(&loopback.dir, port).await? {
-        context.ui.say(format!(
-            "started a private sshd at 127.0.0.1:{port}, with its keys and hosts in {}",
-            loopback.dir.display()
-        ));
+        context
+            .ui
+            .say(format!("started a private sshd on port {port}, in {}", loopback.dir.display()));
     }
     Ok(inventory)
 }
@@ -146,51 +152,42 @@ fn check_ports(inventory: &Inventory, is_new: bool) -> Result<()> {
     }))
 }
 
-/// Waits until the cluster is healthy, then waits briefly for the monitor to scrape all hosts.
-/// Returns the JSON output of `status`, or `None` if the cluster did not become healthy.
-async fn wait_until_monitored(context: &Context) -> Result<Option<Value>> {
-    let deadline = Instant::now() + FIRST_SCRAPE_TIMEOUT;
+/// Waits until the cluster is healthy and the monitor has scraped all hosts. Returns the last status,
+/// even after a timeout.
+async fn wait_until_monitored(inventory: &Inventory, context: &Context) -> Result<ClusterStatus> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    let with_ssh = true;
+    let reader = StatusReader::new(inventory, with_ssh).await;
     loop {
-        let mut command = paxosctl_command(&["status", "--wait", "healthy", "-o", "json"])?;
-        let output = command.output().await.map_err(internal("run `paxosctl status`"))?;
+        let status = reader.read(READ_TIMEOUT).await;
         if context.interrupt.is_requested() {
             return Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C"));
         }
-        if !output.status.success() {
-            return Ok(None);
-        }
-        let status: Value =
-            serde_json::from_slice(&output.stdout).map_err(internal("read the status"))?;
-        let mut services = status["companions"].as_array().into_iter().flatten();
-        let is_scraping = services.any(|it| it["status"]["unread_count"].as_u64() > Some(0));
-        if !is_scraping || Instant::now() >= deadline {
-            return Ok(Some(status));
+        let monitor = status.services.monitor().and_then(|monitor| monitor.status());
+        let is_scraping_all = monitor.is_none_or(|monitor| monitor.down_target_count == 0);
+        if (status.verdict == Health::Healthy && is_scraping_all) || Instant::now() >= deadline {
+            return Ok(status);
         }
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
 }
 
 /// Returns the text shown after `make ssh_up`: the cluster's addresses, and commands to try.
-fn instructions(inventory: &Inventory, status: &Value, context: &Context) -> String {
+fn instructions(inventory: &Inventory, status: &ClusterStatus, context: &Context) -> String {
     let node = &inventory.hosts[0];
-    let mut lines = vec![
-        format!("\nstatus page:    http://{}", node.http_endpoint()),
-        format!(
-            "Redis clients:  {}",
-            inventory.gateways().next().unwrap_or(node).client_endpoint()
-        ),
-        format!("inventory:      {DEFAULT_INVENTORY} (after an edit, run `make ssh_up` again)"),
-    ];
+    let clients = inventory.gateways().next().unwrap_or(node).client_endpoint();
+    let mut lines =
+        vec![format!("\nRedis clients: {clients}   status page: http://{}", node.http_endpoint())];
     if !inventory::has_prometheus() {
         let install = "`sudo .ci/install prometheus && make ssh_up`";
-        lines.push(format!("monitor:        none, because it needs Prometheus: {install}"));
+        lines.push(format!("no monitor, because it needs Prometheus: {install}"));
     }
-    if let Some(leader) = status["leader"]["name"].as_str().and_then(|name| inventory.host(name)) {
+    if let Some(leader) = status.leader.as_ref().and_then(|leader| inventory.host(&leader.name)) {
         let paxosctl = &context.ui.paxosctl;
         let binaries = std::env::current_exe().unwrap_or_default().with_file_name("");
         lines.extend([
             format!(
-                "\nWrite a key, then kill the leader {}. Its host restarts it automatically:",
+                "Write a key, then kill the leader {}. Its host restarts it automatically:",
                 leader.name
             ),
             format!("  export PATH={}:\"$PATH\"", quote_path(binaries.components().as_path())),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use api::format::group_digits;
 use api::status::{self, Ballot, NodeStatus};
 use clap::builder::ArgPredicate::IsPresent;
+use monitoring::health::{ClusterStatus, State};
 use serde_json::{Value, json};
 use workload::check::{Limits, Verdict};
 use workload::stats::{Counts, Stats};
@@ -153,7 +154,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         let show: chaos::ShowSample = Box::new(move |statuses, stats, recent, recent_seconds| {
             if is_live {
                 ui.show_live(cluster_info.view(&Reading {
-                    statuses,
+                    status: cluster_info.evaluate(statuses),
                     stats,
                     recent,
                     recent_seconds,
@@ -175,14 +176,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let refresh = async || {
         let statuses = observer.read(&mut cluster).await;
         let is_line_due = observer.begin_interval();
-        let reading = observer.reading(&statuses);
+        let reading = observer.reading(cluster_info.evaluate(&statuses));
         if is_live {
             context.ui.show_live(cluster_info.view(&reading));
         } else if is_line_due {
-            context.print(
-                observer.as_json(&cluster, &reading),
-                observer.status_line(&cluster, &reading),
-            );
+            context.print(observer.as_json(&reading, &statuses), status_line(&reading));
         }
     };
     load::repeat(refresh, REFRESH_INTERVAL, args.duration, context).await;
@@ -243,6 +241,33 @@ async fn stop(gateway: LocalGateway, cluster: &mut LocalCluster, context: &Conte
     }
 }
 
+/// Returns the line that replaces the live view if stdout is not a terminal.
+fn status_line(reading: &Reading) -> String {
+    let status = &reading.status;
+    let mut facts = vec![format!("{:>5}", reading.elapsed()), status.verdict.to_string()];
+    facts.push(match &status.leader {
+        Some(leader) => format!("leader {} ballot {}", leader.name, leader.ballot),
+        None => "no leader".to_owned(),
+    });
+    facts.push(format!("chosen {}", group_digits(status.chosen_slot)));
+    if reading.stats.clients() > 0 {
+        facts.extend(reading.client_summary());
+    }
+    let mut lags = Vec::new();
+    for row in status.rows.iter().filter(|row| row.state != State::Leader) {
+        lags.push(match row.lag_slots {
+            _ if row.state == State::Down => format!("{} down", row.node),
+            Some(slots) => format!("{} {slots}", row.node),
+            None => format!("{} unknown", row.node),
+        });
+    }
+    format!(
+        "{}  lag {}",
+        facts.join("  "),
+        if lags.is_empty() { "-".to_owned() } else { lags.join(", ") }
+    )
+}
+
 /// Observes the nodes and the clients during a run without faults.
 struct Observer<'a> {
     context: &'a Context,
@@ -297,9 +322,9 @@ impl<'a> Observer<'a> {
         is_due
     }
 
-    fn reading<'b>(&'b self, statuses: &'b [Option<NodeStatus>]) -> Reading<'b> {
+    fn reading(&self, status: ClusterStatus) -> Reading<'_> {
         let Observer { stats, recent, recent_seconds, .. } = self;
-        Reading { statuses, stats, recent, recent_seconds: *recent_seconds }
+        Reading { status, stats, recent, recent_seconds: *recent_seconds }
     }
 
     /// Reports nodes that have died, and restarts any node for which the user ran `paxosctl start`.
@@ -345,41 +370,28 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Returns the status line that replaces the live view if stdout is not a terminal.
-    fn status_line(&self, cluster: &LocalCluster, reading: &Reading) -> String {
-        let followers = cluster.nodes.iter().zip(reading.statuses);
-        let followers = followers.filter(|(node, _)| Some(&node.name) != self.leader.as_ref());
-        let lags = followers.map(|(node, status)| match status {
-            Some(status) => format!("{} {}", node.name, reading.lag(status)),
-            None => format!("{} down", node.name),
-        });
-        let lags = lags.collect::<Vec<String>>().join(", ");
-        let [time, leader, chosen] = reading.consensus_summary();
-        let mut facts = vec![format!("{time:>5}"), leader, chosen];
-        if self.stats.clients() > 0 {
-            facts.extend(reading.client_summary());
-        }
-        format!("{}  lag {}", facts.join("  "), if lags.is_empty() { "-" } else { &lags })
-    }
-
     /// Returns one `status` event for `-o json`: client throughput and the state of each node.
-    fn as_json(&self, cluster: &LocalCluster, reading: &Reading) -> Value {
-        let nodes = cluster.nodes.iter().zip(reading.statuses).map(|(node, status)| match status {
-            None => json!({ "name": node.name, "state": "down" }),
-            Some(status) => json!({
-                "name": node.name,
+    fn as_json(&self, reading: &Reading, statuses: &[Option<NodeStatus>]) -> Value {
+        let nodes = reading.status.rows.iter().zip(statuses).map(|(row, status)| {
+            let Some(status) = status else { return json!({ "name": row.node, "state": "down" }) };
+            let mut node = json!({
+                "name": row.node,
                 "state": status.role.to_string(),
                 "chosen_slot": status.chosen_slot.to_string(),
                 "applied_slot": status.applied_slot.to_string(),
-                "lag_slots": reading.lag(status).to_string(),
-            }),
+            });
+            if let Some(slots) = row.lag_slots.or((row.state == State::Leader).then_some(0)) {
+                node["lag_slots"] = slots.to_string().into();
+            }
+            node
         });
         let counts = self.stats.total();
         json!({
             "event": "status",
             "elapsed_ms": self.stats.elapsed().as_millis() as u64,
             "leader": self.leader,
-            "chosen_slot": reading.chosen_slot().to_string(),
+            "health": reading.status.verdict,
+            "chosen_slot": reading.status.chosen_slot.to_string(),
             "writes_per_second": reading.per_second(self.recent.writes_ok),
             "reads_per_second": reading.per_second(self.recent.reads_ok),
             "p99_us": self.recent.latencies.percentile(99.0).as_micros() as u64,

@@ -1,5 +1,5 @@
 use api::messages::Verb;
-use deploy::discovery::facts::AllFacts;
+use deploy::discovery::facts::{self, AllFacts};
 use deploy::plan::{DesiredState, Group, Operation, Plan, Quorum, Request};
 use hosts::{Host, Inventory};
 use serde_json::Value;
@@ -93,12 +93,14 @@ impl Change for Stop<'_> {
 
 /// Returns one line per host, with the state of its node and the path of its data.
 pub fn describe(hosts: &[&Host], facts: &AllFacts) -> String {
+    let leader = api::status::leader(facts::statuses(facts));
     let line = |host: &&Host| {
         let state = match facts.get(&host.id).and_then(|facts| facts.status.as_ref()) {
             None => "not responding".to_owned(),
             Some(status) => {
-                let lag = status.highest_known_slot.saturating_sub(status.applied_slot);
-                format!("{}, chosen slot {}, lag {lag} slots", status.role, status.chosen_slot)
+                let lag = leader.and_then(|leader| leader.lag_of(status.id));
+                let lag = lag.map(|it| format!(", lag {} slots", it.lag_slots)).unwrap_or_default();
+                format!("{}, chosen slot {}{lag}", status.role, status.chosen_slot)
             }
         };
         let (name, address, data) = (&host.name, &host.address, host.data_dir.display());

@@ -14,12 +14,12 @@ use deploy::plan::{
 };
 use deploy::remote::fleet::Fleet;
 use hosts::{Host, Inventory};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::apply::{self, Change, apply, confirm_restarts};
 use crate::cluster;
 use crate::cluster::created;
-use crate::commands::{monitor, start, user};
+use crate::commands::{monitor, start, status, user};
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
@@ -32,6 +32,8 @@ use crate::job::Context;
 /// clients until they disconnect. If that is not possible, the command asks for confirmation
 /// (--allow disconnect). If some of these hosts fail, or a gateway's upgrade is postponed, the
 /// others are still deployed, and the exit code is 9.
+///
+/// The command ends with the verdict of `status`. Use -v to see every step.
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the rest.
 ///
@@ -72,6 +74,9 @@ pub struct Args {
     /// You cannot roll back to the previous release afterwards.
     #[arg(long, conflicts_with_all = ["plan", "out", "new_ca", "no_restart", "skip_unreachable", "settle"])]
     finish: bool,
+    /// Omit the verdict and the next steps. `make ssh_up` prints its own.
+    #[arg(long, hide = true)]
+    no_summary: bool,
 }
 
 const HAS_CHANGES: u8 = 10;
@@ -158,20 +163,27 @@ async fn converge(
     let applied = apply(context, &request, &fleet, &args.options.lock, &command, &up).await?;
     let differs = applied.has_differences();
     let nodes = request.selected_nodes();
-    if nodes.is_empty() {
-        applied.report(context, Verb::Up, Value::Null);
-        return applied.into_result().map(|()| differs);
+    if !nodes.is_empty() {
+        monitor::update_scrape_targets(inventory, &fleet, context).await;
     }
-    monitor::update_scrape_targets(inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
     }
-    if applied.report(context, Verb::Up, Value::Null) {
-        say_next_steps(context, &applied.plan, verb, nodes.len() < inventory.hosts.len());
+    if context.global.dry_run || args.no_summary || context.interrupt.is_requested() {
+        applied.report(context, Verb::Up, Value::Null);
+        return applied.into_result().map(|()| differs);
     }
-    let formats_nodes = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
-    if formats_nodes && applied.audit_id.is_some() && !context.is_json() {
-        show_connection_hints(context, inventory);
+    // The verdict does not affect the exit code, which says whether the plan was applied.
+    let health = status::read_after_change(inventory, &fleet).await;
+    let has_changed_nodes = applied.report(context, Verb::Up, json!({ "verdict": health.verdict }));
+    if !context.is_json() {
+        status::say_summary(context, &health);
+    }
+    if has_changed_nodes {
+        say_next_steps(context, &applied.plan, verb, nodes.len() < inventory.hosts.len());
+        if applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format)) {
+            say_how_to_connect(context, inventory);
+        }
     }
     user::suggest_first_user(context, inventory, &fleet).await;
     applied.into_result().map(|()| differs)
@@ -190,8 +202,8 @@ fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: b
     }
 }
 
-/// Shows how clients connect.
-fn show_connection_hints(context: &Context, inventory: &Inventory) {
+fn say_how_to_connect(context: &Context, inventory: &Inventory) {
+    context.ui.hint("`paxosctl monitor page` opens the status page");
     // If authentication is required, the user's next step is `user add`, which prints this hint
     // itself.
     if !inventory.requires_auth() {

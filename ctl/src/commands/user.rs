@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::format::sanitize_text;
 use api::messages::message;
-use api::users::{ALL_PERMISSIONS, NO_USERS_HINT, User};
+use api::users::{ALL_PERMISSIONS, NO_USERS, User};
 use clap::Subcommand;
 use config::validate::word;
 use deploy::digest;
@@ -146,7 +146,7 @@ pub async fn suggest_first_user(context: &Context, inventory: &Inventory, fleet:
         && let Some((_, leader)) = cluster_state::read(fleet).await.leader()
         && leader.needs_first_user()
     {
-        context.ui.hint(NO_USERS_HINT);
+        context.ui.hint(format!("{NO_USERS}: {}", api::users::add_one()));
     }
 }
 

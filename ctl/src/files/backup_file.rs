@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use api::backup::series;
 use api::backup::{BackupFacts, CheckedBackup};
-use api::format::mebibytes;
+use api::format::size;
 use deploy::artifacts::release::Release;
 use deploy::local_file::{self, NamedTempFile};
 use monitoring::date::rfc3339;
@@ -181,7 +181,7 @@ async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Opti
 }
 
 pub fn describe(facts: &BackupFacts) -> String {
-    let size = mebibytes(facts.bytes);
+    let size = size(facts.bytes);
     match last_write(facts) {
         None => "no data".to_owned(),
         Some(time) => format!("{} keys, {size}, last write at {time}", facts.keys),

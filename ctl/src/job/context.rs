@@ -1,8 +1,10 @@
 //! The state of a running command, and how it reports progress and results.
 
+use std::sync::Mutex;
 use std::time::Instant;
 
 use api::messages::{Command, Verb};
+use deploy::plan::Group;
 use deploy::progress::{Event, Progress};
 use serde_json::{Value, json};
 
@@ -72,6 +74,14 @@ impl Context {
         audit_id.is_some()
     }
 
+    /// Ends the hosts' live progress lines of a plan. They stay on the terminal only with `-v`.
+    pub fn end_progress(&self) {
+        if self.global.verbose == 0 {
+            self.ui.clear_progress();
+        }
+        self.ui.finish_progress();
+    }
+
     /// True if the user passed `-n` or `-l`.
     pub fn has_selection(&self) -> bool {
         !self.global.node.is_empty() || !self.global.label.is_empty()
@@ -106,11 +116,11 @@ pub fn progress(context: &Context) -> Progress {
     let (json, ui) = (context.is_json(), context.ui.clone());
     let progress = Progress::new(move |event| match event {
         event if json => ui.json(&event),
-        Event::Phase { title } => {
+        Event::Phase { title, .. } => {
             ui.finish_progress();
             ui.say(format!("==> {title}"));
         }
-        Event::Step { host, text } => ui.step(&host, &text),
+        Event::Step { host, text, .. } => ui.step(&host, &text),
         Event::Warnings { texts } => ui.warn_all(texts),
         Event::Tick { host, text } => ui.tick(&host, &text),
         Event::Transfer { host, doing, done_bytes, total_bytes } => {
@@ -120,9 +130,38 @@ pub fn progress(context: &Context) -> Progress {
     stop_on_interrupt(context, progress)
 }
 
+/// Displays the execution of the plan for `group`. By default, only one line per phase and the
+/// notices remain, and the hosts' steps are visible on a terminal while they run. Services have no
+/// phases, because many are deployed at once.
+pub fn plan_progress(context: &Context, group: Group<'_>) -> Progress {
+    let is_service = matches!(group, Group::Service(_));
+    if !is_service && (context.is_json() || context.global.verbose > 0) {
+        return progress(context);
+    }
+    let (ui, current_phase) = (context.ui.clone(), Mutex::new(String::new()));
+    let progress = Progress::new(move |event| match event {
+        Event::Phase { phase: Some(phase), .. } if !is_service => {
+            let mut current_phase = current_phase.lock().expect("the lock is never poisoned");
+            if *current_phase != phase {
+                ui.clear_progress();
+                ui.say(format!("==> {phase}"));
+                *current_phase = phase;
+            }
+        }
+        Event::Phase { .. } => {}
+        Event::Step { host, text, is_notice: true } => ui.say(format!("{host}: {text}")),
+        Event::Step { host, text, .. } | Event::Tick { host, text } => ui.tick(&host, &text),
+        Event::Warnings { texts } => ui.warn_all(texts),
+        Event::Transfer { host, doing, done_bytes, total_bytes } => {
+            ui.bar(&host, doing, done_bytes, total_bytes, Unit::Bytes);
+        }
+    });
+    stop_on_interrupt(context, progress)
+}
+
 /// Makes Ctrl-C and `--timeout` request a stop through `progress`, so that the running plan ends
 /// before its next step.
-pub fn stop_on_interrupt(context: &Context, progress: Progress) -> Progress {
+fn stop_on_interrupt(context: &Context, progress: Progress) -> Progress {
     let (interrupt, stopper) = (context.interrupt.clone(), progress.clone());
     tokio::spawn(async move {
         interrupt.requested().await;

@@ -120,3 +120,10 @@ pub(super) fn finish() {
         });
     }
 }
+
+/// Erases the live output from the terminal.
+pub(super) fn clear() {
+    if let Some(Live { screen, .. }) = live().take() {
+        screen.erase();
+    }
+}

@@ -6,6 +6,7 @@ mod host_tokens;
 
 use api::messages::{Message, Part};
 use hosts::Host;
+use monitoring::health::Problem;
 
 /// Placeholder for the host name in a message's suggested commands, used while comparing messages.
 /// No real host can have this name.
@@ -82,6 +83,35 @@ pub fn merge_messages(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
             message = retarget_commands(message, name, &group.names);
         }
         merged.push(message);
+    }
+    merged
+}
+
+/// The text of a problem that one or more hosts have.
+pub(super) struct MergedProblem {
+    pub(super) is_warning: bool,
+    pub(super) cause: String,
+    pub(super) advice: Option<String>,
+}
+
+/// Like [`merge_messages`], but keeps each problem's cause and advice apart.
+pub(super) fn merge_problems(hosts: &[Host], problems: &[&Problem]) -> Vec<MergedProblem> {
+    let messages = problems.iter().map(|problem| {
+        let message = Message::from((*problem).clone());
+        (shown_subject(&message).and(problem.host()), message)
+    });
+    let mut merged = Vec::new();
+    for group in group(hosts, messages) {
+        let problem = problems[group.first];
+        let (mut cause, mut advice) = (problem.cause.to_string(), problem.advice().cloned());
+        if let [name, others @ ..] = &group.names[..]
+            && !others.is_empty()
+        {
+            cause += &format!(" (same for {})", others.join(", "));
+            advice = advice.map(|advice| retarget_commands(advice, name, &group.names));
+        }
+        let advice = advice.map(|advice| advice.to_string());
+        merged.push(MergedProblem { is_warning: problem.is_warning(), cause, advice });
     }
     merged
 }

@@ -83,6 +83,12 @@ impl Screen {
         let _ = self.term.flush();
     }
 
+    /// Ends the live output without leaving anything on the terminal.
+    pub(super) fn erase(&self) {
+        self.state().has_ended = true;
+        let _ = self.draw(&[], 0);
+    }
+
     fn draw(&self, rows: &[String], columns: usize) -> io::Result<()> {
         let mut term = &self.term;
         io::Write::write_all(&mut term, redraw_sequence(rows, columns).as_bytes())?;

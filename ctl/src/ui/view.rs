@@ -5,7 +5,7 @@
 //! that is still too wide is split by columns into several sections. In a terminal with few rows, a
 //! live view drops its tips and notes first.
 
-use console::measure_text_width;
+use console::{Term, measure_text_width};
 
 use super::{Cell, Style, paint};
 
@@ -29,6 +29,12 @@ pub(super) struct Space {
 impl Space {
     /// The space available in a file or pipe.
     pub(super) const UNLIMITED: Space = Space { columns: usize::MAX, rows: None };
+
+    /// Returns the space for ordinary output to `stream`.
+    pub(super) fn of(stream: &Term) -> Space {
+        let size = stream.size_checked();
+        size.map_or(Space::UNLIMITED, |(_, columns)| Space { columns: columns.into(), rows: None })
+    }
 
     fn is_live(self) -> bool {
         self.rows.is_some()
@@ -120,6 +126,11 @@ impl View {
     /// Adds preformatted lines.
     pub fn verbatim(&mut self, text: &str) {
         self.parts.push((Priority::Essential, Part::Verbatim(text.to_owned())));
+    }
+
+    /// Returns the view as it appears on a terminal of this width, without color.
+    pub fn to_text(&self, columns: usize) -> String {
+        self.lay_out(Space { columns, rows: None }, false).join("\n")
     }
 
     /// Returns the view's rows. If there are too many, drops tips and notes first, then the last

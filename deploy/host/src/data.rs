@@ -326,9 +326,14 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     if site.deploy.has(layout::COMPANION) {
         site.deploy.remove(layout::RELEASES)?;
     }
-    for name in
-        [layout::STATE, layout::INVENTORY, layout::PRESET, layout::WIPING, layout::COMPANION]
-    {
+    for name in [
+        layout::STATE,
+        layout::INVENTORY,
+        layout::PRESET,
+        layout::SERVICES,
+        layout::WIPING,
+        layout::COMPANION,
+    ] {
         site.deploy.remove(name)?;
     }
     Ok(())

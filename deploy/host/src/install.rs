@@ -367,7 +367,10 @@ pub(crate) fn write_alert_secrets(site: &Site, secrets: Option<Secret>) -> Resul
 }
 
 pub(crate) fn write_file(site: &Site, file: TextFile, text: Option<&str>) -> Result<()> {
-    let readers = if matches!(file, TextFile::Members) { Readers::All } else { Readers::OwnerOnly };
+    let readers = match file {
+        TextFile::Members | TextFile::Services => Readers::All,
+        _ => Readers::OwnerOnly,
+    };
     match text {
         Some(text) => site.deploy.write(file.name(), readers, text),
         None => site.deploy.remove(file.name()),

@@ -13,6 +13,7 @@
 //!   backup.json                 when and how the host sends backups
 //!   backup-environment.json     the secret variables of the backup command
 //!   alert-secrets.json          the secret variables of a monitor's receivers
+//!   services.json               the gateways and the monitor, for a node's status page
 //!   state.json                  the confirmed deployment and the previous one
 //!   members.toml  inventory.toml  preset.toml  history.json  audit.ndjson  lock
 //! data_dir/
@@ -35,6 +36,7 @@ pub const ALERT_SECRETS: &str = "alert-secrets.json";
 pub const MEMBERS: &str = "members.toml";
 pub const INVENTORY: &str = "inventory.toml";
 pub const PRESET: &str = "preset.toml";
+pub const SERVICES: &str = api::service::LISTINGS_FILE;
 pub const HISTORY: &str = "history.json";
 pub const AUDIT: &str = "audit.ndjson";
 pub const LOCK: &str = "lock";

@@ -84,7 +84,9 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
                 StoreVersions::from_binary(&binary.unwrap_or_default());
         }
     }
-    for name in [layout::INVENTORY, layout::PRESET, layout::WIPING, layout::COMPANION] {
+    for name in
+        [layout::INVENTORY, layout::PRESET, layout::SERVICES, layout::WIPING, layout::COMPANION]
+    {
         survey.digests.extend(deploy.digest(name).map(|digest| (name.to_owned(), digest)));
     }
     if let Some(members) = read_members(site)? {

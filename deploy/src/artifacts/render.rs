@@ -7,6 +7,7 @@ mod template;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use api::service::{self, Listing};
 use config::{Behaviour, Listen, MemberConfig, Members, NodeConfig, Trace};
 use paxos_host::protocol::{Identity, Setup};
 
@@ -111,6 +112,23 @@ pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
             })
         }
     }
+}
+
+/// Returns the list of gateways and the monitor for the status page of `node`, or `None` if the
+/// inventory has none.
+pub fn service_listings(inventory: &hosts::Inventory, node: &hosts::Host) -> Option<String> {
+    let listing = |host: &hosts::Host| {
+        let (role, http) = match host.monitor() {
+            None => (service::Role::Gateway, Some(host.http_endpoint())),
+            Some(_) => {
+                let local = SocketAddr::new(host.http_listen(), host.http_port).to_string();
+                (service::Role::Monitor, (host.address == node.address).then_some(local))
+            }
+        };
+        Listing { name: host.name.clone(), role, host: host.address.clone(), http }
+    };
+    let listings = Vec::from_iter(inventory.services.iter().map(listing));
+    (!listings.is_empty()).then(|| serde_json::to_string(&listings).expect("all keys are strings"))
 }
 
 /// Loads the preset or the settings file that the inventory names.

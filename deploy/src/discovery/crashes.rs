@@ -3,16 +3,17 @@
 
 use api::backup::Survey;
 use api::crash::{Crash, CrashReport, Position};
-use api::messages::{Verb, message};
+use api::messages::{Command, Verb, message};
 use hosts::{Host, Inventory};
+use monitoring::health::{Problem, Severity};
 
 use crate::discovery::facts::{AllFacts, Facts};
 use crate::error::{Error, Kind, Result};
 
 pub(crate) const CANNOT_SKIP: &str = "cannot skip the request";
 const ALTERNATIVES: &str = "give the crashing nodes more memory, or roll back to the previous \
-     release with `paxosctl rollback`. As long as a quorum is running, you can also replace them \
-     with `paxosctl member replace`";
+     release with `paxosctl rollback`. As long as a quorum is running, `member replace` can also \
+     replace them";
 
 /// Whether a node has applied or skipped a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,7 +145,7 @@ pub(crate) fn unknown_stage_error(name: &str, why: &str) -> Error {
 /// What an operator can do about a request that crashes nodes.
 #[derive(Debug)]
 pub struct Advice {
-    pub text: String,
+    pub problem: Problem,
     /// True if the next step is to run `paxosctl skip`.
     pub is_skip: bool,
 }
@@ -152,29 +153,27 @@ pub struct Advice {
 /// Returns what the operator can do about a request that crashes nodes, or `None` if there is no
 /// such request.
 pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
+    let skip = Command::from(Verb::Skip);
     if partially_skipped(facts).is_some() {
-        let text = "an interrupted command left only some nodes set to skip a request: run \
-                    `paxosctl skip` to finish";
-        return Some(Advice { text: text.to_owned(), is_skip: true });
+        let cause = "an interrupted command left only some nodes set to skip a request";
+        let problem = Problem::blocker(cause, message!("run ", skip, " to finish"));
+        return Some(Advice { problem, is_skip: true });
     }
     let Crash { position, command, .. } = latest_crash(facts)?;
+    let cause = format!("a request ({command:.24}) crashes nodes on every start");
     let has_applied = |host: &&Host| stage(host.id, *position, facts) == Stage::Applied;
-    let applier = inventory.hosts.iter().find(has_applied);
-    let remedy = match applier {
-        Some(host) => {
-            format!(
-                "It cannot be skipped, because {}: {ALTERNATIVES}",
-                already_applied_reason(host, *position)
-            )
-        }
-        None => {
-            "Stop the client that sends it, then run `paxosctl skip` to skip only this request \
-                 and start the cluster with the rest of its data intact"
-                .to_owned()
-        }
-    };
-    let text = format!("a request ({command:.24}) crashes nodes on every start. {remedy}");
-    Some(Advice { text, is_skip: applier.is_none() })
+    if let Some(host) = inventory.hosts.iter().find(has_applied) {
+        let why = already_applied_reason(host, *position);
+        let cause = format!("{cause}. It cannot be skipped, because {why}");
+        let problem = Problem::new(Severity::Unreliable, cause).advise(ALTERNATIVES);
+        return Some(Advice { problem, is_skip: false });
+    }
+    let advice = message!(
+        "stop the client that sends it, then run ",
+        skip,
+        " to skip only this request and start the cluster with the rest of its data intact"
+    );
+    Some(Advice { problem: Problem::blocker(cause, advice), is_skip: true })
 }
 
 /// Returns an error if `paxosctl skip` must run before the nodes can load their data.
@@ -184,7 +183,9 @@ pub fn ensure_no_skip_needed(
     facts: &AllFacts,
 ) -> Result<()> {
     match advice(inventory, facts) {
-        Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, headline).hint(text)),
+        Some(Advice { problem, is_skip: true }) => {
+            Err(Error::new(Kind::Guard, headline).hint(problem))
+        }
         _ => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use api::start_error::{Reason, StartError};
 use api::status::{self, NodeStatus};
 use api::{node_texts, service};
 use config::StoreVersions;
-use monitoring::health::Finding;
+use monitoring::health::Problem;
 use paxos_host::protocol::{
     BackupDigests, Deployment, DirectoryProblem, Disk, Machine, ReadSurvey, SupervisorState,
     Survey, Volatile, Volume,
@@ -222,10 +222,10 @@ impl Facts {
 
     /// Returns a warning if anything that the node needs for its next start, or to start at boot,
     /// was modified or deleted.
-    pub fn modification_warning(&self, host_name: &str) -> Option<Finding> {
+    pub fn modification_warning(&self, host_name: &str) -> Option<Problem> {
         let boot_entry =
             self.supervisor.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
-        Some(Finding::modified_installation(host_name, self.modified_part().or(boot_entry)?))
+        Some(Problem::modified_installation(host_name, self.modified_part().or(boot_entry)?))
     }
 
     /// Describes each of the host's directories that can lose files even without a disk failure.

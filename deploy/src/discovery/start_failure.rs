@@ -5,9 +5,10 @@
 //! data is suggested only if [`StartFailure::data`] says that the data is already lost.
 
 use api::format::sanitize_word;
-use api::messages::{Command, Message, Verb, message};
+use api::messages::{Message, Verb, message};
 use api::start_error::{Reason, StartError};
 use hosts::Host;
+use monitoring::health::{Problem, Relation, Severity};
 use paxos_host::layout;
 use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT, Volume};
 
@@ -197,6 +198,18 @@ impl StartFailure {
         }
     }
 
+    /// Returns the problem that `status` shows for a node that is down because of this failure.
+    pub fn problem(&self, host: &Host, facts: &Facts) -> Problem {
+        // A modified installation may be an attack, so it keeps the wording of that warning.
+        let mut problem = match (self, facts.modification_warning(&host.name)) {
+            (StartFailure::Installation { .. }, Some(warning)) => warning,
+            _ => Problem::new(Severity::Unreliable, self.headline(host))
+                .advise(self.repair(host, facts)),
+        };
+        problem.severity = Severity::Unreliable;
+        problem.related(Relation::Diagnosis)
+    }
+
     /// Returns the error for a `paxosctl` command that cannot continue, with `headline` as the
     /// headline.
     pub fn error(&self, kind: Kind, headline: &str, host: &Host, facts: &Facts) -> Error {
@@ -295,21 +308,17 @@ fn repair_for(reason: Reason, host: &Host, facts: &Facts) -> Message {
             Verb::Up.on(name)
         ),
         Reason::PortInUse => message!(
-            "stop the process that uses the port",
-            then_start,
-            ". ",
-            Verb::Check.on(name),
-            " identifies the process"
+            "stop the process that uses the port (`ss -ltnp` on the host identifies it)",
+            then_start
         ),
         Reason::AddressUnavailable => message!(
             "give the host its address back",
             then_start,
-            ". If the address has changed, update the inventory and run ",
-            Command::from(Verb::Up)
+            ". If the address has changed, update the inventory and use `up` instead"
         ),
         Reason::Settings => message!(Verb::Up.on(name), " rewrites them"),
         Reason::Unformatted | Reason::Removed | Reason::Other => {
-            message!(Verb::Logs.on(name), " shows details. Fix the cause", then_start)
+            message!(Verb::Logs.on(name), " shows details. Fix the cause, then start the node")
         }
     }
 }

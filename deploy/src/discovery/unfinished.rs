@@ -6,7 +6,8 @@
 //!
 //! The host may be compromised, so the hints never include text from its audit log.
 
-use api::messages::{Command, Message, Verb};
+use api::messages::{Command, Message, Verb, message};
+use monitoring::health::Problem;
 
 use crate::discovery::facts;
 use crate::error::Result;
@@ -17,19 +18,27 @@ use crate::remote::fleet::Member;
 /// Number of `paxosctl` commands to read from the end of the audit log.
 const COMMANDS: usize = 50;
 
-/// Returns the hint for an interrupted `rollback`. Call this only if the nodes are running
-/// different releases.
-pub async fn rollback_hint(member: &Member) -> Result<Option<String>> {
-    let hint = "a `rollback` started but has not finished. If it is no longer running, run \
-                `paxosctl rollback` to finish it. If you selected specific nodes, select the same \
-                ones again";
-    let entries = audit::read(member, COMMANDS).await?;
-    Ok(last_unfinished(&entries, AuditedCommand::Rollback).map(|_| hint.to_owned()))
+/// Reports that `command` was interrupted. `advice` says how to finish it.
+fn problem(command: &str, advice: Message) -> Problem {
+    let cause = format!("{command} started but has not finished");
+    Problem::blocker(cause, message!("if it is no longer running, ", advice))
 }
 
-/// Returns the hint for an interrupted `member replace`. Call this only if the node's role differs
+/// Reports an interrupted `rollback`. Call this only if the nodes are running
+/// different releases.
+pub async fn rollback(member: &Member) -> Result<Option<Problem>> {
+    let advice = message!(
+        "run ",
+        Command::from(Verb::Rollback),
+        " to finish it. If you selected specific nodes, select the same ones again"
+    );
+    let entries = audit::read(member, COMMANDS).await?;
+    Ok(last_unfinished(&entries, AuditedCommand::Rollback).map(|_| problem("a `rollback`", advice)))
+}
+
+/// Reports an interrupted `member replace`. Call this only if the node's role differs
 /// from the one in the inventory.
-pub async fn replacement_hint(member: &Member) -> Result<Option<String>> {
+pub async fn replacement(member: &Member) -> Result<Option<Problem>> {
     let entries = audit::read(member, COMMANDS).await?;
     let last = entries.iter().rfind(|entry| {
         matches!(
@@ -45,16 +54,13 @@ pub async fn replacement_hint(member: &Member) -> Result<Option<String>> {
     };
     let command = Command::from(verb);
     let again = Message::from(verb.with(arguments));
-    Ok(Some(format!(
-        "a `{command}` started but has not finished. If it is no longer running, repeat the same \
-         {again} to finish it before you do anything else"
-    )))
+    // The arguments are placeholders, so the command is only text.
+    let advice = message!("repeat the same {again} to finish it before you do anything else");
+    Ok(Some(problem(&format!("a `{command}`"), advice)))
 }
 
-/// Returns the hint for an interrupted `up` that has not yet started this host's node.
-pub async fn up_hint(member: &Member) -> Result<Option<String>> {
-    let hint = "an `up` started but has not finished. If it is no longer running, run \
-                `paxosctl up` to finish it";
+/// Reports an interrupted `up` that has not yet started this host's node.
+pub async fn up(member: &Member) -> Result<Option<Problem>> {
     let entries = audit::read(member, COMMANDS).await?;
     let last = entries.iter().rfind(|entry| AuditedCommand::of(entry) != AuditedCommand::User);
     if !last.is_some_and(|last| {
@@ -65,12 +71,13 @@ pub async fn up_hint(member: &Member) -> Result<Option<String>> {
     let host_facts = facts::read(member).await?;
     let awaits_start =
         host_facts.supervisor.is_stopped || !host_facts.files.contains_key(layout::MEMBERS);
-    Ok(awaits_start.then(|| hint.to_owned()))
+    let advice = message!("run ", Command::from(Verb::Up), " to finish it");
+    Ok(awaits_start.then(|| problem("an `up`", advice)))
 }
 
-/// Returns a hint if a `restore` or `recover` was interrupted before it started this node.
+/// Reports a `restore` or `recover` that was interrupted before it started this node.
 /// Changes nothing.
-pub async fn restore_hint(member: &Member) -> Result<Option<String>> {
+pub async fn restore(member: &Member) -> Result<Option<Problem>> {
     let entries = audit::read(member, COMMANDS).await?;
     let Some(entry) = last_unfinished(&entries, AuditedCommand::Restore) else { return Ok(None) };
     // The node may have started even though the command failed. In that case its data is newer than
@@ -80,13 +87,11 @@ pub async fn restore_hint(member: &Member) -> Result<Option<String>> {
     let option = if sets_aside(entry) { " --set-aside" } else { "" };
     // A node cannot start without `members.toml`, and deletes the backup on first startup.
     let awaits_start = has_unloaded_backup || !host_facts.files.contains_key("members.toml");
-    Ok(awaits_start.then(|| {
-        format!(
-            "a `restore` or `recover` started but has not finished. If it is no longer running, \
-             run `paxosctl restore{option} FILE` to finish it. FILE is the same backup as before, \
-             or the file that `recover` wrote"
-        )
-    }))
+    let advice = message!(
+        "run `paxosctl restore{option} FILE` to finish it. FILE is the same backup as before, or \
+         the file that `recover` wrote"
+    );
+    Ok(awaits_start.then(|| problem("a `restore` or `recover`", advice)))
 }
 
 /// The `paxosctl` command recorded in an audit log entry. The log stores it as the user typed it.

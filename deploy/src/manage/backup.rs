@@ -61,7 +61,7 @@ pub async fn take(
     let Some((leader, status)) = state.leader() else {
         let error = state.no_leader(action);
         return Err(match crashes::advice(inventory, &all_facts) {
-            Some(advice) => error.hint(advice.text),
+            Some(advice) => error.hint(advice.problem),
             None => error,
         });
     };

@@ -31,7 +31,7 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     for host in &inventory.hosts {
         let Some(host_facts) = facts.get(&host.id) else { continue };
         notes.extend(
-            host_facts.modification_warning(&host.name).map(|modification| modification.what),
+            host_facts.modification_warning(&host.name).map(|modification| modification.cause),
         );
         notes.extend(
             host_facts.problems.iter().map(|problem| diagnosis::of(host, problem).message()),
@@ -46,9 +46,13 @@ fn notes_from_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration)
     let mut notes = Vec::new();
     // A host's disk can show a removal that `live` does not have yet.
     for host in listed.extract_if(.., |it| membership_of(it.id, facts) == Membership::Removed) {
-        notes.push(membership::removed_hint(host.name, host.id));
+        notes.push(membership::removed(host.name, host.id).into());
     }
-    notes.extend(membership::hints(&listed, &reachable_ids(facts), live));
+    notes.extend(
+        membership::differences(&listed, &reachable_ids(facts), live)
+            .into_iter()
+            .map(Message::from),
+    );
     notes
 }
 
@@ -80,7 +84,10 @@ pub(super) fn replacements<'a>(
 pub fn replacement_hint(inventory: &Inventory, facts: &AllFacts, name: &str) -> Option<Message> {
     let live = &facts::leader(facts, "replace a member").ok()?.configuration;
     let id = inventory.host(name)?.id;
-    replacements(inventory, facts, live).iter().find(|it| it.old.id == id).map(Replacement::hint)
+    replacements(inventory, facts, live)
+        .iter()
+        .find(|it| it.old.id == id)
+        .map(|it| it.problem().into())
 }
 
 fn role_of(host: &Host) -> MemberRole {
@@ -92,7 +99,7 @@ fn role_of(host: &Host) -> MemberRole {
 
 /// Returns a note if the host's entry in the membership `live` does not match the inventory.
 pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
-    membership::difference_hint(&host.name, host.id, Some(role_of(host)), live)
+    membership::difference(&host.name, host.id, Some(role_of(host)), live).map(Message::from)
 }
 
 /// Returns a note for each host that is not a member, based on the files on the hosts. Used when no
@@ -110,7 +117,7 @@ fn notes_from_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
                 )
                 .about(name),
             ),
-            Membership::Removed => Some(membership::removed_hint(name, id)),
+            Membership::Removed => Some(membership::removed(name, id).into()),
         }
     };
     inventory.hosts.iter().filter_map(note).collect()

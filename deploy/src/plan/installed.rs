@@ -27,7 +27,7 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
         })?;
     let is_unresponsive = |host_facts: &Facts| host_facts.report() == NodeReport::Unresponsive;
     let unresponsive = hosts.iter().filter(|host| facts.get(&host.id).is_some_and(is_unresponsive));
-    plan.notes.extend(unresponsive.map(|host| health::frozen_hint(&host.name)));
+    plan.notes.extend(unresponsive.map(|host| health::frozen(&host.name).into()));
     Ok(plan)
 }
 

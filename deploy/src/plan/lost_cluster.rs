@@ -9,7 +9,9 @@
 //!
 //! `destroy` removes all three. An interrupted first `up` leaves none of them.
 
+use api::messages::{Command, Verb, message};
 use hosts::{Host, Inventory};
+use monitoring::health::Problem;
 use paxos_host::protocol::{Cause, Volume};
 
 use super::membership::has_members;
@@ -21,29 +23,26 @@ use crate::layout;
 
 /// Returns advice for the operator if a majority of the `host_count` hosts were read and none of
 /// them holds data.
-pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
+pub fn advice(host_count: usize, facts: &AllFacts) -> Option<Problem> {
     if 2 * facts.len() <= host_count || !facts.values().all(is_empty) {
         return None;
     }
     if facts.len() < host_count {
-        return Some(
-            "no cluster data was found on the hosts that could be read. If the cluster has run \
-             before, repair the other hosts and run `paxosctl recover`. If their data is lost too, \
-             `paxosctl restore FILE` starts the cluster from a backup"
-                .to_owned(),
-        );
-    }
-    if has_members(facts) || has_orphaned_boot_entry(facts) {
-        let remedy = remedy(facts);
-        return Some(format!(
-            "the cluster has run on these hosts, but none of them has its data: {remedy}"
+        return Some(Problem::blocker(
+            "no cluster data was found on the hosts that could be read",
+            "if the cluster has run before, repair the other hosts, so that `recover` can use their \
+             data. If it is lost too, `paxosctl restore FILE` starts the cluster from a backup",
         ));
     }
-    Some(
-        "no host holds cluster data. If the cluster has run before, `paxosctl restore FILE` \
-         restores its data from a backup. Run `paxosctl up` only if you want a new, empty cluster"
-            .to_owned(),
-    )
+    if has_members(facts) || has_orphaned_boot_entry(facts) {
+        let cause = "the cluster has run on these hosts, but none of them has its data";
+        return Some(Problem::blocker(cause, remedy(facts)));
+    }
+    Some(Problem::blocker(
+        "no host holds cluster data",
+        "if the cluster has run before, `paxosctl restore FILE` restores its data from a backup. \
+         Use `up` only if you want a new, empty cluster",
+    ))
 }
 
 /// Returns advice if so many voters have lost their data that the rest do not form a quorum.
@@ -51,7 +50,7 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
 /// `recover` can lose acknowledged writes, so lost voters are counted conservatively. A running
 /// node does not count as lost, because it still has its data in memory. Neither does a node with
 /// intact files, because another release may be able to start from them.
-pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
+pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<Problem> {
     let is_lost = |host: &&Host| {
         let Some(host_facts) =
             facts.get(&host.id).filter(|host_facts| host_facts.process.is_none())
@@ -66,10 +65,15 @@ pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<St
     };
     let lost_count = inventory.voters().filter(is_lost).count();
     (2 * lost_count >= inventory.voters().count()).then(|| {
-        "too few voters can start, so the failed voters cannot be rebuilt. If their data is lost \
-         or corrupt and you cannot put it back, run `paxosctl stop --all`. Then run \
-         `paxosctl recover` to start a new cluster from the data that remains on all disks"
-            .to_owned()
+        Problem::blocker(
+            "too few voters can start, so the failed voters cannot be rebuilt",
+            message!(
+                "if their data is lost or corrupt and you cannot put it back, run ",
+                Command::from(Verb::StopAll),
+                ". Then `recover` starts a new cluster from the data that remains on all disks: \
+                 see deploy/operations/recover.md"
+            ),
+        )
     })
 }
 
@@ -119,7 +123,7 @@ fn remedy(facts: &AllFacts) -> String {
     format!(
         "if the data is on disks that are not mounted, mount them. Otherwise {} restores it from a \
          backup: see \"Backup and restore\" in deploy/OPERATIONS.md. If there is no backup, \
-         `paxosctl destroy` removes what is left of the cluster",
+         `destroy` removes what is left of the cluster",
         restore_command(facts)
     )
 }

@@ -479,7 +479,7 @@ impl<'a> MembershipPlanner<'a> {
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)
                 && !facts.files.is_empty()
-                && needs_inventory_copy(inventory, facts).unwrap_or(true)
+                && needs_inventory_copy(inventory, host, facts).unwrap_or(true)
                 && membership_of(host.id, self.facts) == Membership::Member
                 && hosts.iter().all(|plan| plan.id != host.id)
             {

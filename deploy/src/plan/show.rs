@@ -1,6 +1,8 @@
 //! Formats plans as text for the operator.
 
-use hosts::Role;
+use api::format::{pluralize, summarize_names};
+use hosts::{Inventory, Role};
+use paxos_host::protocol::Boot;
 
 use super::member::Change;
 use super::{Goal, HostPlan, Plan, Risk, ScheduledStep, Sign, Step};
@@ -24,13 +26,80 @@ impl Sign {
     }
 }
 
+/// A short plan lists this many host names on a line, and only counts any further ones.
+const NAMES_MAX: usize = 9;
+
+/// Returns the `plans` without their routine steps. Hosts with the same step share a line, even if
+/// they are in different plans. Changed settings and risks are never omitted.
+pub fn short_lines(plans: &[&Plan], inventory: &Inventory) -> Vec<Line> {
+    let mut steps: Vec<(Line, Vec<&str>)> = Vec::new();
+    for plan in plans {
+        for (host, line) in plan.short_steps(inventory) {
+            match steps.iter_mut().find(|(known, _)| *known == line) {
+                Some((_, names)) => names.push(&host.name),
+                None => steps.push((line, vec![&host.name])),
+            }
+        }
+    }
+    let list = |names: &[&str]| match names.len() {
+        ..=NAMES_MAX => names.join(","),
+        count => summarize_names(names, count),
+    };
+    let width = steps.iter().map(|(_, names)| list(names).len()).max().unwrap_or(0);
+    let mut lines = Vec::from_iter(plans.iter().flat_map(|plan| plan.settings_lines()));
+    for (Line { sign, text }, names) in &steps {
+        lines.push(sign.line(&format!("{:width$}  {text}", list(names))));
+    }
+    for line in plans.iter().flat_map(|plan| plan.warning_lines()) {
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    lines
+}
+
 impl Plan {
-    pub fn lines(&self) -> Vec<String> {
-        self.lines_with_names().into_iter().map(|line| line.text).collect()
+    /// Returns the steps of a short plan in execution order, each without its symbol and host name.
+    /// A host that has only routine steps keeps them, so that no changed host goes unmentioned.
+    fn short_steps(&self, inventory: &Inventory) -> Vec<(&HostPlan, Line)> {
+        let mut steps = Vec::new();
+        let has_only_routine = |host: &HostPlan| host.steps.iter().all(Step::is_routine);
+        for ScheduledStep { step, hosts } in self.schedule() {
+            for host in hosts {
+                let is_new = host.steps.contains(&Step::Format);
+                let wants_boot =
+                    host.host(inventory).is_some_and(|it| !it.supervisor.forbids_cron());
+                let description = step.describe(self.role);
+                let (sign, text) = match step {
+                    Step::SetUpSupervisor { boot: Boot::None } if wants_boot => (
+                        Sign::Warning,
+                        "will not start at boot: `paxosctl check` explains why".to_owned(),
+                    ),
+                    Step::Format => (Sign::Add, self.describe_installation(host)),
+                    Step::Deploy { .. } | Step::Start if is_new => continue,
+                    Step::Record if host.steps.len() > 1 => continue,
+                    _ if step.is_routine() && !has_only_routine(host) => continue,
+                    _ => (description.sign, description.text),
+                };
+                steps.push((host, Line { sign, text }));
+            }
+        }
+        steps
     }
 
-    /// Returns the plan as text with host names: changed settings, new members, steps, then warnings.
-    pub fn lines_with_names(&self) -> Vec<Line> {
+    fn describe_installation(&self, host: &HostPlan) -> String {
+        let kind = match self.role {
+            Role::Node if host.votes => "voter".to_owned(),
+            Role::Node => "learner".to_owned(),
+            role => role.to_string(),
+        };
+        match &host.release {
+            Some(release) => format!("install and start a new {kind} (release {})", release.name()),
+            None => format!("install and start a new {kind}"),
+        }
+    }
+
+    fn settings_lines(&self) -> Vec<Line> {
         let mut lines = Vec::new();
         for group in self.named_changes() {
             lines.push(Sign::Update.line(&format!("settings of {}", group.hosts.join(", "))));
@@ -38,6 +107,29 @@ impl Plan {
                 lines.push(Line { sign: Sign::Update, text: format!("    {change}") });
             }
         }
+        lines
+    }
+
+    fn warning_lines(&self) -> Vec<Line> {
+        let mut lines =
+            Vec::from_iter(self.notes.iter().map(|it| Sign::Warning.line(&it.to_string())));
+        if let Some(version) = self.unfinished_store_version {
+            lines.push(Sign::Warning.line(&format!(
+                "the upgrade is not finished until `paxosctl up --finish` enables store version \
+                 {version}"
+            )));
+        }
+        lines.extend(self.risks.iter().map(Risk::line));
+        lines
+    }
+
+    pub fn lines(&self) -> Vec<String> {
+        self.lines_with_names().into_iter().map(|line| line.text).collect()
+    }
+
+    /// Returns the plan as text with host names: changed settings, new members, steps, then warnings.
+    pub fn lines_with_names(&self) -> Vec<Line> {
+        let mut lines = self.settings_lines();
         for host in self.hosts.iter().filter(|host| host.sign() == Sign::Add) {
             let role = if host.votes { "voter" } else { "learner" };
             lines.push(Sign::Add.line(&format!("{}  ({role}, id {})", host.name, host.id)));
@@ -55,16 +147,7 @@ impl Plan {
                 description.text
             )));
         }
-        for note in &self.notes {
-            lines.push(Sign::Warning.line(&note.to_string()));
-        }
-        if let Some(version) = self.unfinished_store_version {
-            lines.push(Sign::Warning.line(&format!(
-                "the upgrade is not finished until `paxosctl up --finish` enables store version \
-                 {version}"
-            )));
-        }
-        lines.extend(self.risks.iter().map(Risk::line));
+        lines.extend(self.warning_lines());
         lines
     }
 
@@ -107,8 +190,7 @@ impl Plan {
         }
         // Counts the hosts for which `predicate` is true. Returns a string such as "2 nodes".
         let count = |noun: &str, predicate: &dyn Fn(&HostPlan) -> bool| {
-            let count = self.hosts.iter().filter(|host| predicate(host)).count();
-            format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+            pluralize(self.count_hosts(predicate), noun)
         };
         let skips =
             |host: &HostPlan| host.steps.iter().any(|it| matches!(it, Step::SkipRequest { .. }));
@@ -158,13 +240,19 @@ impl Plan {
         let has_sign = |sign| move |host: &HostPlan| !host.steps.is_empty() && host.sign() == sign;
         let transfers_leadership =
             |host: &HostPlan| host.is_leader && host.restarts() && self.hosts.len() > 1;
-        format!(
-            "Plan: {} to update, {} to add, {} to restart, {}.{quorum}",
-            count("host", &has_sign(Sign::Update)),
-            count("host", &has_sign(Sign::Add)),
-            count("node", &HostPlan::restarts),
-            count("leadership transfer", &transfers_leadership),
-        )
+        let updated = self.count_hosts(has_sign(Sign::Update));
+        let added = self.count_hosts(has_sign(Sign::Add));
+        let transfers = self.count_hosts(transfers_leadership);
+        let mut parts = Vec::new();
+        parts.extend((updated > 0).then(|| format!("{} to update", pluralize(updated, "host"))));
+        parts.extend((added > 0).then(|| format!("{} to add", pluralize(added, "host"))));
+        parts.push(format!("{} to restart", count("node", &HostPlan::restarts)));
+        parts.extend((transfers > 0).then(|| pluralize(transfers, "leadership transfer")));
+        format!("Plan: {}.{quorum}", parts.join(", "))
+    }
+
+    fn count_hosts(&self, predicate: impl Fn(&HostPlan) -> bool) -> usize {
+        self.hosts.iter().filter(|host| predicate(host)).count()
     }
 }
 

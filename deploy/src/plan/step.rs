@@ -2,7 +2,7 @@
 //! to repeat, so the operator can rerun an interrupted command.
 
 use api::crash::Position;
-use api::format::mebibytes;
+use api::format::size;
 use hosts::Role;
 use paxos_host::protocol::Boot;
 use serde::Serialize;
@@ -163,7 +163,7 @@ impl Step {
             Step::Upload { release, bytes } => describe(
                 Add,
                 "copy releases",
-                &format!("copy release {release} ({})", mebibytes(*bytes)),
+                &format!("copy release {release} ({})", size(*bytes)),
             ),
             Step::SetAside | Step::SetAsidePrevious => describe(
                 Remove,
@@ -228,7 +228,7 @@ impl Step {
             Step::CopyBackup(file) => describe(
                 Add,
                 "copy the backup to the hosts",
-                &format!("copy the backup ({})", mebibytes(file.bytes)),
+                &format!("copy the backup ({})", size(file.bytes)),
             ),
             Step::Format if !is_node => {
                 describe(Add, "create the data directory", "create the data directory")
@@ -348,6 +348,51 @@ impl Step {
                 "remove data",
                 &format!("remove the node's data, and the old data in {}", old_data.join(", ")),
             ),
+        }
+    }
+
+    /// Returns whether the step only prepares or completes another one. A short plan omits it.
+    pub(super) fn is_routine(&self) -> bool {
+        self.prepares_host()
+            && !matches!(self, Step::Deploy { .. } | Step::Format | Step::WriteAlertSecrets)
+            || matches!(
+                self,
+                Step::CheckNotApplied { .. }
+                    | Step::WaitHealthy
+                    | Step::Confirm
+                    | Step::CatchUp
+                    | Step::AwaitRemoval
+                    | Step::CopyInventory
+                    | Step::BeginWipe
+            )
+    }
+
+    fn prepares_host(&self) -> bool {
+        matches!(
+            self,
+            Step::Claim
+                | Step::Upload { .. }
+                | Step::Record
+                | Step::SetUpSupervisor { .. }
+                | Step::Deploy { .. }
+                | Step::WriteAlertSecrets
+                | Step::WriteAccess { .. }
+                | Step::Format
+                | Step::WriteInitialMembers
+                | Step::WriteCurrentMembers
+        )
+    }
+
+    /// Returns the progress line of the phase that this step belongs to, or `None` if the step
+    /// continues the previous phase.
+    pub fn phase(&self, role: Role) -> Option<String> {
+        match self {
+            Step::Record => None,
+            _ if self.prepares_host() => Some("prepare the hosts".to_owned()),
+            // Catching up can take minutes.
+            Step::CatchUp => Some(self.describe(role).title),
+            _ if self.is_routine() => None,
+            _ => Some(self.describe(role).title),
         }
     }
 

@@ -142,8 +142,9 @@ pub(super) fn host_plan(
     });
     if host.is_node() {
         steps.extend(backups::step(desired.inventory, facts)?);
-        steps
-            .extend(needs_inventory_copy(desired.inventory, facts)?.then_some(Step::CopyInventory));
+        steps.extend(
+            needs_inventory_copy(desired.inventory, host, facts)?.then_some(Step::CopyInventory),
+        );
     }
     Ok(HostPlan {
         steps,
@@ -298,13 +299,21 @@ fn can_roll_back(host: &Host, facts: &Facts, node_toml: &str) -> bool {
         && facts.has_data_dir_of(host)
 }
 
-/// Returns whether the host's copy of the inventory, or of the settings file that the inventory
-/// names, is missing or outdated.
-pub(super) fn needs_inventory_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
-    let copy = digest::of_bytes(inventory.text.as_bytes());
-    let preset = render::preset_file(inventory)?.map(|text| digest::of_bytes(text.as_bytes()));
-    Ok(facts.files.get("inventory.toml") != Some(&copy)
-        || facts.files.get("preset.toml") != preset.as_ref())
+/// Returns whether the host's copy of the inventory, or of a file that goes with it, is missing or
+/// outdated.
+pub(super) fn needs_inventory_copy(
+    inventory: &Inventory,
+    host: &Host,
+    facts: &Facts,
+) -> Result<bool> {
+    let files = [
+        (layout::INVENTORY, Some(inventory.text.clone())),
+        (layout::PRESET, render::preset_file(inventory)?),
+        (layout::SERVICES, render::service_listings(inventory, host)),
+    ];
+    Ok(files.into_iter().any(|(name, text)| {
+        facts.files.get(name) != text.map(|text| digest::of_bytes(text.as_bytes())).as_ref()
+    }))
 }
 
 /// Returns digests of a plan's inputs: the inventory, the node binaries and each host's state. See

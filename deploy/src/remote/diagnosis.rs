@@ -6,6 +6,7 @@ use std::path::Path;
 use api::format::sanitize_word;
 use api::messages::{Message, Verb, message};
 use hosts::Host;
+use monitoring::health::{Problem, Severity};
 use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT};
 
 use crate::error::{Error, Kind};
@@ -159,9 +160,13 @@ impl Diagnosis {
             .hint(self.remedy.and("; nothing was changed"))
     }
 
-    pub fn message(self) -> Message {
+    pub fn into_problem(self) -> Problem {
         let Diagnosis { name, cause, remedy, .. } = self;
-        message!("on {name}, {cause}: ", remedy).about(&name)
+        Problem::new(Severity::Warning, format!("on {name}, {cause}")).about(&name).advise(remedy)
+    }
+
+    pub fn message(self) -> Message {
+        self.into_problem().into()
     }
 }
 

@@ -151,7 +151,7 @@ pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
         while inspect(&member).await?.is_some_and(|held| held.is_ending) && poll.next_try().await {
             if !has_reported {
                 has_reported = true;
-                progress.step(
+                progress.notice(
                     &member.host.name,
                     "waiting for an earlier command's last request to finish",
                 );

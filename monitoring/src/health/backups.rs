@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use api::backup_job::Failure;
 use api::format::duration;
+use api::messages::{Command, Verb, message};
 use api::status::NodeStatus;
 use serde::{Deserialize, Serialize};
 
-use super::findings::{Finding, Severity};
+use super::problem::{Problem, Severity};
 
 /// A backup is overdue after two backup intervals plus this grace period (alert PaxosBackupTooOld).
 const GRACE_MS: u64 = 300_000;
@@ -42,7 +43,7 @@ impl Backups {
         summary
     }
 
-    /// Returns the backup summary for the first line of `paxosctl status`.
+    /// Returns the age of the newest backup, as `paxosctl status` shows it.
     pub(super) fn summary(&self) -> String {
         match self.age_ms {
             Some(age_ms) => format!("backup {} ago", duration(age_ms)),
@@ -52,34 +53,33 @@ impl Backups {
 
     /// Reports an overdue backup, and each distinct reason for failed attempts. A failure degrades
     /// the cluster only if there is no backup at all.
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    pub(super) fn findings(&self) -> Vec<Problem> {
         let mut nodes_by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (node, failure) in &self.failures {
             nodes_by_reason.entry(&failure.reason).or_default().push(node);
         }
-        let failed = nodes_by_reason.into_iter().map(|(reason, nodes)| Finding {
-            severity: if self.age_ms.is_some() { Severity::Advice } else { Severity::Degrades },
-            what: format!("the last backup on {} failed ({reason})", nodes.join(", ")).into(),
-            next_step: "fix the cause. Each host retries at its next scheduled backup".into(),
-            needs_up: false,
+        let failed = nodes_by_reason.into_iter().map(|(reason, nodes)| {
+            Problem::new(
+                if self.age_ms.is_some() { Severity::Warning } else { Severity::Degrades },
+                format!("the last backup on {} failed ({reason})", nodes.join(", ")),
+            )
+            .advise("fix the cause. Each host retries at its next scheduled backup")
         });
         self.check_overdue().into_iter().chain(failed).collect()
     }
 
     /// Reports that the newest backup is older than two intervals plus a grace period.
-    fn check_overdue(&self) -> Option<Finding> {
+    fn check_overdue(&self) -> Option<Problem> {
         let age_ms_max = self.every_ms.saturating_mul(2).saturating_add(GRACE_MS);
         let age = duration(self.age_ms.filter(|age_ms| *age_ms > age_ms_max)?);
         let every = duration(self.every_ms);
-        Some(Finding {
-            severity: Severity::Degrades,
-            what: format!(
-                "the newest backup is {age} old, but backups are scheduled every {every}"
+        Some(
+            Problem::new(
+                Severity::Degrades,
+                format!("the newest backup is {age} old, but backups are scheduled every {every}"),
             )
-            .into(),
-            next_step: "run `paxosctl backup` to save a backup on this machine now".into(),
-            needs_up: false,
-        })
+            .advise(message!(Command::from(Verb::Backup), " saves a backup on this machine now")),
+        )
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
         let backups = Backups::from_statuses(&[&first, &second]).unwrap();
         (
             backups.summary(),
-            backups.findings().into_iter().map(|it| (it.severity, it.what.to_string())).collect(),
+            backups.findings().into_iter().map(|it| (it.severity, it.cause.to_string())).collect(),
         )
     }
 
@@ -122,7 +122,10 @@ mod tests {
     #[test]
     fn identical_failures_are_reported_once_and_degrade_a_cluster_without_a_backup() {
         let what = "the last backup on n1, n2 failed (denied)".to_owned();
-        assert_eq!(evaluate([None, Some(9)], Some("denied")).1, [(Severity::Advice, what.clone())]);
+        assert_eq!(
+            evaluate([None, Some(9)], Some("denied")).1,
+            [(Severity::Warning, what.clone())]
+        );
         assert_eq!(evaluate([None, None], Some("denied")).1, [(Severity::Degrades, what)]);
     }
 }

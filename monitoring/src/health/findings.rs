@@ -1,57 +1,13 @@
-//! Turns the statistics that nodes report into findings: what is wrong, how severe it is, and what
-//! the operator can do about it. Names in parentheses refer to the Prometheus alert with the same
-//! threshold.
+//! Finds the problems that one node's status reveals. Names in parentheses refer to the Prometheus
+//! alert with the same threshold.
 
-use api::format::{duration, mebibytes, millis, pluralize, used_percent};
+use api::format::{duration, millis, pluralize, size, used_percent};
 use api::last_copy::InstallBlocker;
 use api::messages::{Message, Verb, message};
 use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTART_WINDOW_MS};
 
-use super::hint::Hint;
+use super::problem::{Problem, Severity};
 use crate::sample::Sample;
-
-/// Ordered from most to least urgent. Every severity except `Advice` marks the cluster as degraded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Severity {
-    /// Writes that would grow the dataset fail with an `OOM` error.
-    RejectsWrites,
-    /// The node cannot be relied on, so it does not count towards the cluster's fault tolerance.
-    Unreliable,
-    Degrades,
-    Advice,
-}
-
-/// A problem with a node. It is displayed as a hint, together with the suggested next step.
-pub struct Finding {
-    pub(super) severity: Severity,
-    /// What is wrong, and where.
-    pub what: Message,
-    pub(super) next_step: Message,
-    /// True if `next_step` suggests `paxosctl up`.
-    pub(super) needs_up: bool,
-}
-
-impl Finding {
-    /// Reports that an installed file on host `name` was modified or deleted. `part` says which
-    /// one, such as "binary".
-    pub fn modified_installation(name: &str, part: &str) -> Finding {
-        Finding {
-            severity: Severity::Advice,
-            what: message!("the node {part} on {name} was modified or deleted after installation")
-                .about(name),
-            needs_up: true,
-            next_step: message!("find out who did this. ", Verb::Up.on(name), " reinstalls it"),
-        }
-    }
-
-    pub fn hint(&self) -> Hint {
-        let (what, next_step) = (self.what.clone(), self.next_step.clone());
-        match self.needs_up {
-            true => Hint::with_up_or_start(what, next_step),
-            false => message!(what, ": ", next_step).into(),
-        }
-    }
-}
 
 /// Threshold for disk space usage, inode usage and usage of `store_bytes_max`, in percent
 /// (PaxosDiskNearlyFull, PaxosInodesNearlyUsedUp, PaxosStoreNearlyFull).
@@ -80,7 +36,7 @@ const STABLE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Runs all per-node health checks on one member, and returns the problems found.
-pub(super) fn check_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
+pub(super) fn check_node(status: &NodeStatus) -> impl Iterator<Item = Problem> {
     let checks = [
         check_lost_data,
         check_corruption,
@@ -93,18 +49,18 @@ pub(super) fn check_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
         check_resignation,
         check_certificate,
     ];
-    checks.into_iter().filter_map(|check| check(status))
+    checks.into_iter().filter_map(|check| Some(check(status)?.about(&status.name)))
 }
 
 /// Returns the first finding, if any, that makes this node too unreliable to count towards fault
 /// tolerance.
-pub(super) fn first_unreliable(status: &NodeStatus) -> Option<Finding> {
+pub(super) fn first_unreliable(status: &NodeStatus) -> Option<Problem> {
     check_node(status).find(|finding| finding.severity == Severity::Unreliable)
 }
 
 /// Reports a slow leader and recommends a replacement. `followers` are the healthy voters that
 /// could replace it.
-pub(super) fn check_slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
+pub(super) fn check_slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Problem> {
     let is_eligible =
         |status: &&NodeStatus| check_disk(status).is_none() && status.resignation.is_none();
     let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(is_eligible).collect();
@@ -113,93 +69,87 @@ pub(super) fn check_slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) 
 }
 
 /// Reports a running node whose data directory is gone (PaxosDataFolderLost).
-fn check_lost_data(status: &NodeStatus) -> Option<Finding> {
+fn check_lost_data(status: &NodeStatus) -> Option<Problem> {
     let name = &status.name;
-    status.has_lost_data.then(|| Finding {
-        severity: Severity::Unreliable,
-        what: message!("the data directory of {name} is gone, so {name} cannot be restarted")
-            .about(name),
-        needs_up: false,
-        next_step: message!(
+    status.has_lost_data.then(|| {
+        Problem::new(
+            Severity::Unreliable,
+            message!("the data directory of {name} is gone, so {name} cannot be restarted"),
+        )
+        .advise(message!(
             "if the directory was only moved or unmounted, put it back. Otherwise run ",
             Verb::MemberRebuild.with(name)
-        ),
+        ))
     })
 }
 
 /// Reports lost slots, corrupt files, or a repair within the last week (PaxosDiskDamaged).
-fn check_corruption(status: &NodeStatus) -> Option<Finding> {
+fn check_corruption(status: &NodeStatus) -> Option<Problem> {
     let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
     if let Some(slots) = status.lost_slots() {
-        return Some(Finding {
-            severity: Severity::Unreliable,
-            what: Message::from(format!(
-                "{name} lost slots {} to {} because of a corrupt file",
-                slots.start(),
-                slots.end()
-            ))
-            .about(name),
-            needs_up: false,
-            next_step: "it will fetch these slots as soon as it reaches a node that has them"
-                .into(),
-        });
+        return Some(
+            Problem::new(
+                Severity::Unreliable,
+                format!(
+                    "{name} lost slots {} to {} because of a corrupt file",
+                    slots.start(),
+                    slots.end()
+                ),
+            )
+            .advise("it will fetch these slots as soon as it reaches a node that has them"),
+        );
     }
     if scrub.corrupt_count > 0 {
         let files = pluralize(scrub.corrupt_count as usize, "corrupt file");
-        return Some(Finding {
-            severity: Severity::Unreliable,
-            what: message!("{name} has {files}, so it might fail to restart").about(name),
-            needs_up: false,
-            next_step: message!(
+        return Some(
+            Problem::new(
+                Severity::Unreliable,
+                message!("{name} has {files}, so it might fail to restart"),
+            )
+            .advise(message!(
                 "do not stop the node, because it repairs corrupt files from memory. If this \
                  persists even though its disk has free space, run ",
                 Verb::MemberRebuild.with(name)
-            ),
-        });
+            )),
+        );
     }
     let ago = duration(scrub.repaired_ago_ms.filter(|ago_ms| *ago_ms < 7 * DAY_MS)?);
     let files = pluralize(scrub.repaired_count as usize, "corrupt file");
-    Some(Finding {
-        severity: Severity::Advice,
-        what: message!("{name} repaired {files}, most recently {ago} ago"),
-        needs_up: false,
-        next_step: message!(
+    Some(
+        Problem::new(
+            Severity::Warning,
+            message!("{name} repaired {files}, most recently {ago} ago"),
+        )
+        .advise(message!(
             "its disk may fail again. ",
             Verb::CorruptionLogs.on(name),
             " lists the files"
-        ),
-    })
+        )),
+    )
 }
 
 /// Reports that the node saved its previous state to a file, because that state may contain
 /// acknowledged writes that the cluster lost (alert PaxosLastCopySaved).
 ///
-/// The node itself is healthy, so this finding is only advice and does not block restarts or
+/// The node itself is healthy, so this finding is only a warning and does not block restarts or
 /// upgrades.
-fn check_last_copy(status: &NodeStatus) -> Option<Finding> {
+fn check_last_copy(status: &NodeStatus) -> Option<Problem> {
     let (name, file) = (&status.name, status.last_copy_file.as_ref()?);
-    Some(Finding {
-        severity: Severity::Advice,
-        what: message!(
+    Some(Problem::new(Severity::Warning, message!(
             "{name} saved its previous state in {file}, because the cluster may have continued from \
              a stale disk while {name} was away. The file may hold acknowledged writes that the \
              cluster does not have"
-        ),
-        needs_up: false,
-        next_step:
-            "copy the file to this machine, open it with `paxosctl run --from FILE`, and import \
-                    the keys that you need. Then delete it on the host"
-                .into(),
-    })
+        )).advise("copy the file to this machine, open it with `paxosctl run --from FILE`, and import \
+                    the keys that you need. Then delete it on the host"))
 }
 
 /// Reports a node that cannot catch up, because it must save its current state to a file before
 /// installing a snapshot, and saving has failed (alert PaxosSnapshotInstallBlocked).
-fn check_blocked_install(status: &NodeStatus) -> Option<Finding> {
+fn check_blocked_install(status: &NodeStatus) -> Option<Problem> {
     let (name, blocker) = (&status.name, status.install_blocker?);
     let next_step = match blocker {
         InstallBlocker::NoSpace => {
-            let needed = mebibytes(status.store_bytes.saturating_add(1 << 20));
+            let needed = size(status.store_bytes.saturating_add(1 << 20));
             message!("make sure that {needed} are free, and {name} will resume automatically")
         }
         InstallBlocker::EarlierFile => {
@@ -211,25 +161,27 @@ fn check_blocked_install(status: &NodeStatus) -> Option<Finding> {
             message!(Verb::Logs.on(name), " shows the error")
         }
     };
-    Some(Finding {
-        severity: Severity::Unreliable,
-        what: message!(
-            "{name} cannot catch up: it must first save its state, which may hold acknowledged \
+    Some(
+        Problem::new(
+            Severity::Unreliable,
+            message!(
+                "{name} cannot catch up: it must first save its state, which may hold acknowledged \
              writes that the cluster does not have, but {blocker}"
-        ),
-        needs_up: false,
-        next_step,
-    })
+            ),
+        )
+        .advise(next_step),
+    )
 }
 
 /// Reports a node that responds, but whose event loop has stopped updating its status.
-fn check_stuck(status: &NodeStatus) -> Option<Finding> {
+fn check_stuck(status: &NodeStatus) -> Option<Problem> {
     let (name, age) = (&status.name, duration(status.age_ms));
-    status.is_stuck().then(|| Finding {
-        severity: Severity::Unreliable,
-        what: message!("{name} is running, but its event loop has been stuck for {age}"),
-        needs_up: false,
-        next_step: restart_advice(name),
+    status.is_stuck().then(|| {
+        Problem::new(
+            Severity::Unreliable,
+            message!("{name} is running, but its event loop has been stuck for {age}"),
+        )
+        .advise(restart_advice(name))
     })
 }
 
@@ -237,8 +189,8 @@ pub(super) fn restart_advice(name: &str) -> Message {
     message!("if it stays frozen, ", Verb::Restart.on(name), " kills and restarts it")
 }
 
-/// Reports a node that has crashed repeatedly. Downgraded to advice once the node is stable again.
-fn check_restarts(status: &NodeStatus) -> Option<Finding> {
+/// Reports a node that has crashed repeatedly. Downgraded to a warning once the node is stable again.
+fn check_restarts(status: &NodeStatus) -> Option<Problem> {
     let (name, ago_ms) = (&status.name, &status.restarts_ago_ms);
     let (first_ago_ms, last_ago_ms) = (ago_ms.iter().max()?, ago_ms.iter().min()?);
     if ago_ms.len() < RESTARTS_MIN {
@@ -254,21 +206,22 @@ fn check_restarts(status: &NodeStatus) -> Option<Finding> {
     } else {
         "".into()
     };
-    Some(Finding {
-        severity: if is_over { Severity::Advice } else { Severity::Unreliable },
-        what: message!("{name} restarted {times} in {minutes} minutes{stable_note}"),
-        needs_up: false,
-        next_step: message!(Verb::Logs.on(name), " shows why it crashes"),
-    })
+    Some(
+        Problem::new(
+            if is_over { Severity::Warning } else { Severity::Unreliable },
+            message!("{name} restarted {times} in {minutes} minutes{stable_note}"),
+        )
+        .advise(message!(Verb::Logs.on(name), " shows why it crashes")),
+    )
 }
 
-pub(super) fn check_modified_binary(sample: &Sample) -> Option<Finding> {
+pub(super) fn check_modified_binary(sample: &Sample) -> Option<Problem> {
     let status = &sample.outcome.as_ref().ok()?.status;
-    status.has_changed_binary.then(|| Finding::modified_installation(&sample.target.node, "binary"))
+    status.has_changed_binary.then(|| Problem::modified_installation(&sample.target.node, "binary"))
 }
 
 /// Reports a disk that has run out of space or inodes, or is about to.
-fn check_disk(status: &NodeStatus) -> Option<Finding> {
+fn check_disk(status: &NodeStatus) -> Option<Problem> {
     let name = &status.name;
     let space_percent = used_percent(status.disk_free_bytes, status.disk_total_bytes).unwrap_or(0);
     let inode_percent =
@@ -293,26 +246,21 @@ fn check_disk(status: &NodeStatus) -> Option<Finding> {
         }
         100 => (Severity::Degrades, format!("so {name} will soon stop accepting new data")),
         USED_PERCENT_MAX.. => {
-            (Severity::Advice, "and a node with a full disk accepts no new data".to_owned())
+            (Severity::Warning, "and a node with a full disk accepts no new data".to_owned())
         }
         _ => return None,
     };
-    Some(Finding {
-        severity,
-        what: message!("the disk of {name} {state}, {effect}"),
-        needs_up: false,
-        next_step: message!(
-            "delete {file_size} files from that disk. In the data directory, only `replaced-*` is \
+    Some(Problem::new(severity, message!("the disk of {name} {state}, {effect}")).advise(message!(
+        "delete {file_size} files from that disk. In the data directory, only `replaced-*` is \
              safe to delete. ",
-            Verb::Exec.on(name).with(format!("df {df_option}")),
-            " shows the disk usage"
-        ),
-    })
+        Verb::Exec.on(name).with(format!("df {df_option}")),
+        " shows the disk usage"
+    )))
 }
 
 /// Reports why the leader is in read-only mode, in which only reads and deletions work (alert
 /// PaxosReadOnly).
-pub(super) fn check_read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Finding> {
+pub(super) fn check_read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Problem> {
     let has_full_disk = members.iter().any(|status| status.disk_is_full);
     let (cause, next_step) = if !has_full_disk && members.iter().any(|it| it.has_lost_data) {
         (
@@ -326,17 +274,18 @@ pub(super) fn check_read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> O
              then resume without a restart",
         )
     };
-    leader.is_read_only.then(|| Finding {
-        severity: Severity::RejectsWrites,
-        what: message!("read-only: {cause}, so only reads and deletions work"),
-        needs_up: false,
-        next_step: next_step.into(),
+    leader.is_read_only.then(|| {
+        Problem::new(
+            Severity::RejectsWrites,
+            message!("read-only: {cause}, so only reads and deletions work"),
+        )
+        .advise(next_step)
     })
 }
 
 /// Reports that the dataset is near or at this node's memory limit (alert PaxosStoreFull).
 /// `rejected_ago_ms` is the time since a write was last rejected because of that limit.
-pub(super) fn check_memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Finding> {
+pub(super) fn check_memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Problem> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
     // Report rejected writes only while the node is connected to the leader, because its memory
@@ -350,61 +299,50 @@ pub(super) fn check_memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) ->
         let what = format!("a write was rejected {ago} ago: {name} had no memory for it");
         (Severity::RejectsWrites, what)
     } else if percent >= USED_PERCENT_MAX {
-        (Severity::Advice, format!("{name} will soon run out of memory for data"))
+        (Severity::Warning, format!("{name} will soon run out of memory for data"))
     } else {
         return None;
     };
-    Some(Finding {
-        severity,
-        what: format!("{what} ({} of data, limit {})", mebibytes(bytes), mebibytes(limit)).into(),
-        needs_up: true,
-        next_step: message!(
+    Some(Problem::new(severity, format!("{what} ({} of data, limit {})", size(bytes), size(limit))).advise(message!(
             "delete keys, or raise `store_bytes_max` and run ",
             Verb::Up.on(name),
             ". If the reported limit is below `store_bytes_max`, the host needs more free memory"
-        ),
-    })
+        )))
 }
 
 /// Reports a disk whose p99 fsync latency is at least [`SLOW_SYNC_US`].
-fn check_slow_sync(status: &NodeStatus) -> Option<Finding> {
+fn check_slow_sync(status: &NodeStatus) -> Option<Problem> {
     let latency =
         status.sync_p99_us.filter(|latency_us| *latency_us >= SLOW_SYNC_US).map(millis)?;
     let name = &status.name;
-    Some(Finding {
-        severity: Severity::Advice,
-        what: message!(
-            "the disk of {name} is slow: fsync takes {latency} (99th percentile over the last \
+    Some(
+        Problem::new(
+            Severity::Warning,
+            message!(
+                "the disk of {name} is slow: fsync takes {latency} (99th percentile over the last \
              minute)"
-        ),
-        needs_up: false,
-        next_step: message!(Verb::Check.on(name), " benchmarks the disk"),
-    })
+            ),
+        )
+        .advise(message!(Verb::Check.on(name), " benchmarks the disk")),
+    )
 }
 
 /// Reports a certificate that has expired or expires soon (PaxosCertificateExpiresSoon).
-fn check_certificate(status: &NodeStatus) -> Option<Finding> {
+fn check_certificate(status: &NodeStatus) -> Option<Problem> {
     let name = &status.name;
     let left_ms = status.certificate_expires_ms?.saturating_sub(status.time_ms);
     let (severity, state) = match left_ms.div_ceil(DAY_MS) {
         0 => (Severity::Degrades, "has expired, so clients refuse to connect".to_owned()),
         days @ ..=CERTIFICATE_WARNING_DAYS => {
-            (Severity::Advice, format!("expires within {}", pluralize(days as usize, "day")))
+            (Severity::Warning, format!("expires within {}", pluralize(days as usize, "day")))
         }
         _ => return None,
     };
-    Some(Finding {
-        needs_up: true,
-        severity,
-        what: message!("the certificate of {name} {state}").about(name),
-        next_step: "`paxosctl up` replaces it without a restart. If the inventory uses your own \
-                    certificate files, renew them first"
-            .into(),
-    })
+    Some(Problem::new(severity, message!("the certificate of {name} {state}")).advise(message!(Verb::UpNoRestart.on(name), " replaces it without a restart. If the inventory uses your own certificate files, renew them first")))
 }
 
 /// Reports a previous leader that stepped down because it was slow.
-fn check_resignation(status: &NodeStatus) -> Option<Finding> {
+fn check_resignation(status: &NodeStatus) -> Option<Problem> {
     let (name, why) = (&status.name, status.resignation?);
     let ago = duration(status.time_ms.saturating_sub(why.time_ms));
     let causes = if why.was_cpu_starved() {
@@ -412,19 +350,20 @@ fn check_resignation(status: &NodeStatus) -> Option<Finding> {
     } else {
         "network latency or packet loss"
     };
-    Some(Finding {
-        severity: Severity::Advice,
-        what: message!("{name} stepped down as leader {ago} ago, because {why}"),
-        needs_up: false,
-        next_step: message!("check the host of {name} for {causes}"),
-    })
+    Some(
+        Problem::new(
+            Severity::Warning,
+            message!("{name} stepped down as leader {ago} ago, because {why}"),
+        )
+        .advise(message!("check the host of {name} for {causes}")),
+    )
 }
 
 /// Recommends a leadership transfer if the leader spends most of its time waiting for a CPU and one
 /// of the `candidates` does not (alert PaxosLeaderSlow). If all nodes are CPU-starved, as on a
 /// single busy machine, a different leader would not help. A starved leader that has little work to
 /// do is not reported, because it steps down automatically.
-fn check_slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
+fn check_slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Problem> {
     let leader_load = leader.loop_load?;
     let is_starved =
         leader_load.waiting >= SLOW_WAITING_MIN && leader_load.working >= SLOW_WORKING_MIN;
@@ -432,35 +371,33 @@ fn check_slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Fin
     let not_starved = loads.filter(|(_, load)| load.waiting <= load.working.min(FREE_WAITING_MAX));
     let (successor, _) = not_starved.min_by(|(_, a), (_, b)| a.waiting.total_cmp(&b.waiting))?;
     let (name, successor, percent) = (&leader.name, &successor.name, leader_load.waiting * 100.0);
-    is_starved.then(|| Finding {
-        severity: Severity::Degrades,
-        what: message!(
+    is_starved.then(|| {
+        Problem::new(Severity::Degrades, message!(
             "the leader {name} is slow, because it is waiting for a CPU {percent:.0}% of the time"
-        ),
-        needs_up: false,
-        next_step: message!(
+        )).advise(message!(
             Verb::MemberLead.with(successor),
             " speeds up requests. Then check the host of {name} for {CPU_STARVATION_CAUSES}"
-        ),
+        ))
     })
 }
 
 /// Recommends the candidate with the fastest disk, if the leader's disk is much slower.
-fn check_slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
+fn check_slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Problem> {
     let leader_us = leader.sync_p99_us?;
     let sync_times =
         candidates.iter().filter_map(|status| Some((status.sync_p99_us?, &status.name)));
     let (other_us, other) = sync_times.min()?;
     let (name, latency, other_latency) = (&leader.name, millis(leader_us), millis(other_us));
     let too_slow_us = SLOW_LEADER_US.max(other_us.saturating_mul(SLOWER_DISK_FACTOR));
-    (leader_us >= too_slow_us).then(|| Finding {
-        severity: Severity::Advice,
-        what: message!(
-            "the leader {name} has a slower disk than {other} (fsync takes {latency}, versus \
+    (leader_us >= too_slow_us).then(|| {
+        Problem::new(
+            Severity::Warning,
+            message!(
+                "the leader {name} has a slower disk than {other} (fsync takes {latency}, versus \
              {other_latency} on {other})"
-        ),
-        needs_up: false,
-        next_step: message!(Verb::MemberLead.with(other), " speeds up writes"),
+            ),
+        )
+        .advise(message!(Verb::MemberLead.with(other), " speeds up writes"))
     })
 }
 
@@ -473,12 +410,12 @@ mod tests {
         let on_day = |day: u64, certificate_expires_ms| {
             let (name, time_ms) = ("n1".to_owned(), day * DAY_MS);
             let status = NodeStatus { name, time_ms, certificate_expires_ms, ..Default::default() };
-            check_node(&status).next().map(|finding| (finding.severity, finding.what.to_string()))
+            check_node(&status).next().map(|finding| (finding.severity, finding.cause.to_string()))
         };
         let expires_ms = Some(100 * DAY_MS);
         assert_eq!((on_day(69, expires_ms), on_day(200, None)), (None, None));
         let soon = "the certificate of n1 expires within 30 days".to_owned();
-        assert_eq!(on_day(70, expires_ms), Some((Severity::Advice, soon)));
+        assert_eq!(on_day(70, expires_ms), Some((Severity::Warning, soon)));
         assert_eq!(on_day(101, expires_ms).unwrap().0, Severity::Degrades);
     }
 }

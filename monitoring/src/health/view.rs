@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::format::used_percent;
-use api::status::{self, Configuration, LAG_SLOTS_MAX, NodeStatus, Peer, Role};
+use api::status::{self, Configuration, LAG_SLOTS_MAX, Member, NodeStatus, Peer, Role};
 
 use super::backups::Backups;
-use super::findings::{self, Finding};
+use super::findings;
+use super::problem::Problem;
 use super::{Expectations, Leader, Row, State, most_common};
 use crate::sample::{Failure, Sample, Target};
 
 pub(super) struct View<'a> {
     pub(super) expectations: &'a Expectations,
+    pub(super) samples: &'a [Sample],
     /// The statuses that could be read, at most one for each node.
     pub(super) statuses: Vec<&'a NodeStatus>,
     pub(super) configuration: Configuration,
@@ -37,6 +39,7 @@ impl<'a> View<'a> {
         let leader = status::leader(statuses.iter().copied());
         let mut view = View {
             expectations,
+            samples,
             configuration: configuration.cloned().unwrap_or_default(),
             leader,
             healthy: BTreeSet::new(),
@@ -51,9 +54,14 @@ impl<'a> View<'a> {
         };
         view.quorum = view.configuration.voters().count() / 2 + 1;
         let voters = view.statuses.iter().filter(|status| view.configuration.is_voter(status.id));
-        let healthy = voters.filter(|status| view.problem(status).is_none());
+        let healthy = voters.filter(|status| view.unhealthy_reason(status).is_none());
         view.healthy = healthy.map(|status| status.id).collect();
         view
+    }
+
+    /// Returns the voters that are unhealthy, or whose status could not be read.
+    pub(super) fn failing_voters(&self) -> impl Iterator<Item = &Member> {
+        self.configuration.voters().filter(|voter| !self.healthy.contains(&voter.id))
     }
 
     /// Returns the number of voters whose status was read, healthy or not.
@@ -70,10 +78,10 @@ impl<'a> View<'a> {
         self.members().map(|status| status.store_limit_bytes).filter(|bytes| *bytes > 0).min()
     }
 
-    /// Returns the findings for all members and the leader, most urgent first.
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    /// Returns the findings for all members and the leader.
+    pub(super) fn findings(&self) -> Vec<Problem> {
         let members = self.members();
-        let mut found: Vec<Finding> = members.clone().flat_map(findings::check_node).collect();
+        let mut found: Vec<Problem> = members.clone().flat_map(findings::check_node).collect();
         // Any node may report that a write was rejected for lack of memory, but we attribute the
         // rejection to the node with the lowest memory limit.
         let rejected_ago_ms =
@@ -95,17 +103,16 @@ impl<'a> View<'a> {
             ));
         }
         found.extend(Backups::from_statuses(&self.statuses).iter().flat_map(Backups::findings));
-        found.sort_by_key(|finding| finding.severity);
         found
     }
 
     /// Returns why this node is unhealthy, or `None` if it is healthy.
-    fn problem(&self, status: &NodeStatus) -> Option<String> {
+    pub(super) fn unhealthy_reason(&self, status: &NodeStatus) -> Option<String> {
         if self.stale_disks.contains(&status.id) {
             return Some("is rejected because its data directory is stale".to_owned());
         }
         if let Some(finding) = findings::first_unreliable(status) {
-            return Some(finding.what.to_string());
+            return Some(finding.cause.to_string());
         }
         if let Err(reason) = status.readiness(self.lag_slots_max) {
             return Some(reason);
@@ -119,7 +126,7 @@ impl<'a> View<'a> {
             let [followed, leader] = [followed, leader.id].map(|id| self.configuration.name_of(id));
             return Some(format!("follows {followed}, but the leader is {leader}"));
         }
-        let (lag_slots, _) = self.lag(status)?;
+        let lag_slots = self.leader?.lag_of(status.id)?.lag_slots;
         (lag_slots > self.lag_slots_max)
             .then(|| status::too_far_behind(lag_slots, self.lag_slots_max))
     }
@@ -158,7 +165,8 @@ impl<'a> View<'a> {
     ///
     /// An unreachable node may still be running if a peer is connected to it, or if no status could
     /// be read at all (the problem may then be on this machine).
-    pub(super) fn unread_nodes_may_serve(&self, samples: &[Sample]) -> bool {
+    pub(super) fn unread_nodes_may_serve(&self) -> bool {
+        let samples = self.samples;
         let may_serve = |id: u32| {
             let sample = samples.iter().find(|sample| sample.target.id == id);
             match sample.map(|sample| &sample.outcome) {
@@ -169,16 +177,23 @@ impl<'a> View<'a> {
                     self.healthy.contains(&id)
                         && !self.statuses.iter().any(|status| Some(status.id) == leader)
                 }
-                Some(Err(Failure::Stopped(_) | Failure::Loading(_) | Failure::Crashing(_))) => {
-                    false
-                }
+                Some(Err(
+                    Failure::Stopped(_)
+                    | Failure::StoppedByOperator
+                    | Failure::NotInstalled
+                    | Failure::Loading(_)
+                    | Failure::Crashing(_),
+                )) => false,
                 Some(Err(Failure::ConnectionRefused(_))) => self.connection_to(id).is_some(),
                 Some(Err(
                     Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
                 ))
                 | None => self.statuses.is_empty() || self.connection_to(id).is_some(),
                 Some(Err(
-                    Failure::NoResponse(_) | Failure::LoginFailed(_) | Failure::Forbidden(_),
+                    Failure::NoResponse(_)
+                    | Failure::LoginFailed(_)
+                    | Failure::Forbidden(_)
+                    | Failure::NotChecked(_),
                 )) => true,
             }
         };
@@ -200,32 +215,30 @@ impl<'a> View<'a> {
         let id = sample.target.id;
         self.is_member(id)
             && match &sample.outcome {
-                Ok(_) | Err(Failure::Stopped(_) | Failure::Unexpected(_) | Failure::Frozen(_)) => {
-                    false
-                }
+                Ok(_)
+                | Err(
+                    Failure::Stopped(_)
+                    | Failure::StoppedByOperator
+                    | Failure::Unexpected(_)
+                    | Failure::Frozen(_),
+                ) => false,
                 Err(Failure::Forbidden(_)) => true,
                 Err(_) => self.connection_to(id).is_some(),
             }
     }
 
-    /// Returns how far a node lags behind the leader, in slots and in milliseconds. Returns `None`
-    /// for the leader itself, or if no leader is known.
-    fn lag(&self, status: &NodeStatus) -> Option<(u64, u64)> {
-        let leader = self.leader.filter(|leader| leader.id != status.id)?;
-        let sampled_lag = leader.chosen_slot.saturating_sub(status.chosen_slot);
-        let reported = self.reported_by_leader(status.id);
-        let fresh_report = reported.filter(|peer| peer.connected);
-        // The lag computed from our samples and the lag reported by the leader may each be stale.
-        // Staleness can only overstate the lag, so take the smaller of the two.
-        let lag_slots = fresh_report.map_or(sampled_lag, |peer| sampled_lag.min(peer.lag_slots));
-        let lag_ms = if lag_slots == 0 { 0 } else { reported.map_or(0, |peer| peer.lag_ms) };
-        Some((lag_slots, lag_ms))
-    }
-
-    /// Returns the leader's peer entry for node `id`, unless the leader does not know that node's
-    /// lag.
-    fn reported_by_leader(&self, id: u32) -> Option<&Peer> {
-        self.leader?.peers.iter().find(|peer| peer.id == id && !peer.lag_is_unknown)
+    /// Returns the lag of the slowest follower, or `None` if the lag of any follower is unknown.
+    pub(super) fn largest_lag_slots(&self) -> Option<u64> {
+        let Some(leader) = self.leader else {
+            // The leader passes this number on to its followers.
+            return self.members().filter_map(|status| status.largest_lag_slots).max();
+        };
+        let followers = self.configuration.members.iter().filter(|member| member.id != leader.id);
+        let mut largest = 0;
+        for follower in followers {
+            largest = largest.max(leader.lag_of(follower.id)?.lag_slots);
+        }
+        Some(largest)
     }
 
     /// Returns a node's row in the status table. If its status could not be read, the row shows the
@@ -233,11 +246,14 @@ impl<'a> View<'a> {
     pub(super) fn row(&self, sample: &Sample) -> Row {
         let Target { node, id, host, .. } = &sample.target;
         let connection = self.connection_to(*id);
+        let lag = self.leader.and_then(|leader| leader.lag_of(*id));
         let base = Row {
             node: node.clone(),
             id: *id,
             host: host.clone(),
             rtt_us: self.leader.and(connection).and_then(|peer| peer.rtt_us),
+            lag_slots: lag.map(|peer| peer.lag_slots),
+            lag_ms: lag.map(|peer| peer.lag_ms),
             ..Row::default()
         };
         match &sample.outcome {
@@ -252,34 +268,29 @@ impl<'a> View<'a> {
                     Failure::Unexpected(_) => State::Unexpected,
                     Failure::Loading(_) => State::Loading,
                     Failure::Crashing(_) => State::Crashing,
-                    Failure::Stopped(_) => State::Down,
+                    Failure::Stopped(_) | Failure::StoppedByOperator | Failure::NotInstalled => {
+                        State::Down
+                    }
                     Failure::Frozen(_) => State::NoResponse,
-                    Failure::Forbidden(_) | Failure::LoginFailed(_) => State::Unreadable,
+                    Failure::Forbidden(_) | Failure::LoginFailed(_) | Failure::NotChecked(_) => {
+                        State::Unreadable
+                    }
                     _ if connection.is_some() => State::Unreadable,
                     Failure::NoResponse(_) => State::NoResponse,
                     Failure::Unreachable(_) => State::Unreachable,
                     Failure::ConnectionRefused(_) => State::Down,
                 };
-                let reported = self.reported_by_leader(*id);
-                Row {
-                    state,
-                    reason: Some(failure.to_string()),
-                    lag_slots: reported.map(|peer| peer.lag_slots),
-                    lag_ms: reported.map(|peer| peer.lag_ms),
-                    ..base
-                }
+                let is_stopped = *failure == Failure::StoppedByOperator;
+                Row { state, reason: Some(failure.to_string()), is_stopped, ..base }
             }
             Ok(reading) => {
                 let status = &reading.status;
-                let lag = self.lag(status);
                 Row {
                     state: self.state(status),
-                    reason: self.problem(status),
+                    reason: self.unhealthy_reason(status),
                     ballot: Some(status.ballot),
                     chosen_slot: Some(status.chosen_slot.to_string()),
                     applied_slot: Some(status.applied_slot.to_string()),
-                    lag_slots: lag.map(|(slots, _)| slots),
-                    lag_ms: lag.map(|(_, ms)| ms),
                     sync_p99_us: status.sync_p99_us,
                     disk_used_percent: used_percent(
                         status.disk_free_bytes,
@@ -296,7 +307,7 @@ impl<'a> View<'a> {
 
     /// Returns the leader's open peer connection to this node. If the leader's status could not be
     /// read, returns an open connection from any other node instead.
-    fn connection_to(&self, id: u32) -> Option<&Peer> {
+    pub(super) fn connection_to(&self, id: u32) -> Option<&Peer> {
         let is_source =
             |status: &&'a NodeStatus| self.leader.is_none_or(|leader| leader.id == status.id);
         let mut connections =

@@ -18,28 +18,14 @@ pub(super) const TERMS: &[Term] = &[
                   configuration; c0/ is omitted.",
     },
     Term {
-        word: "chosen",
+        word: "chosen slots",
         meaning: "The log is final up to this slot: a majority of the voters has these entries on \
                   disk. A slot is a position in the log, and can hold many writes.",
-    },
-    Term {
-        word: "can lose",
-        meaning: "How many more voters may fail without the cluster becoming unavailable. It needs \
-                  a majority of its voters.",
     },
     Term {
         word: "insecure",
         meaning: "The settings disable a security feature. This is normal for a test on one \
                   machine. For production, see [security] in the inventory.",
-    },
-    Term {
-        word: "clients=open",
-        meaning: "Clients need no password. Anyone who can reach a client port can read and write \
-                  all data.",
-    },
-    Term {
-        word: "peers=plain",
-        meaning: "The nodes communicate without encryption, and do not check each other's keys.",
     },
     Term {
         word: "leader changes",

@@ -78,8 +78,16 @@ impl Site {
         CommandOutput::of(self.command(inventory, args).output().unwrap())
     }
 
+    /// Returns the command for [`Site::ctl`]. A command that changes hosts gets `-v`, so that tests
+    /// can check and interrupt each of its steps.
     pub(crate) fn command(&self, inventory: &Path, args: &[&str]) -> Command {
-        self.command_of(paxosctl_binary(), inventory, args)
+        const CHANGES: [&str; 10] = [
+            "up", "start", "restart", "rollback", "stop", "destroy", "member", "restore",
+            "recover", "skip",
+        ];
+        let is_change = args.first().is_some_and(|verb| CHANGES.contains(verb));
+        let verbosity: &[&str] = if is_change { &["-v"] } else { &[] };
+        self.command_of(paxosctl_binary(), inventory, &[verbosity, args].concat())
     }
 
     pub(crate) fn command_of(&self, paxosctl: &str, inventory: &Path, args: &[&str]) -> Command {
@@ -317,9 +325,21 @@ impl Site {
     /// Waits until `paxosctl status` exits with `code` and its output contains all `words`.
     #[track_caller]
     pub(crate) fn until_status_shows(&self, inventory: &Path, code: i32, words: &[&str]) {
+        self.until_shown(inventory, &["status"], code, words);
+    }
+
+    /// Waits until `command` exits with `code` and its output contains all `words`.
+    #[track_caller]
+    pub(crate) fn until_shown(
+        &self,
+        inventory: &Path,
+        command: &[&str],
+        code: i32,
+        words: &[&str],
+    ) {
         let mut previous_code = None;
         eventually(&format!("a status of {code} with {words:?}"), || {
-            let output = self.ctl(inventory, &["status"]);
+            let output = self.ctl(inventory, command);
             if previous_code.replace(output.code) != Some(output.code) {
                 crate::show(&output.stdout);
             }
@@ -449,8 +469,9 @@ impl CommandOutput {
     /// Omits hints about a slow leader or disk, because they depend on the machine's load.
     pub(crate) fn suggested(&self) -> Vec<String> {
         let lines = self.stdout.lines().chain(self.stderr.lines());
-        let hints = lines
-            .filter(|line| line.starts_with("hint: ") && !line.contains("benchmarks the disk"));
+        let hints = lines.filter(|line| {
+            line.trim_start().starts_with("hint: ") && !line.contains("benchmarks the disk")
+        });
         let quoted = hints.flat_map(|hint| hint.split('`').skip(1).step_by(2));
         let commands = quoted.filter_map(|text| text.splitn(4, ' ').nth(3));
         commands.filter(|it| !it.starts_with("member lead ")).map(str::to_owned).collect()

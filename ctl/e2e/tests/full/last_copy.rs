@@ -82,7 +82,7 @@ async fn cluster_status(cluster: &TestCluster) -> ClusterStatus {
         let target = Target { node: status.name.clone(), id, host: "".into(), http: "".into() };
         samples.push(Sample { target, outcome: Ok(Reading { status, via: Via::Http }) });
     }
-    evaluate(&samples, &Expectations::default())
+    evaluate(&samples.into(), &Expectations::default())
 }
 
 /// Returns the arguments of the guide's command that starts with `paxosctl VERB`.
@@ -109,8 +109,8 @@ async fn keys_lost_in_a_fork_are_imported_from_the_saved_state() {
     assert_eq!(metric(http, "paxos_last_copy_saved").await, Some(1.0));
     let status = cluster_status(&cluster).await;
     assert_ne!(status.verdict, Health::Unavailable);
-    let hint = status.hints.iter().map(ToString::to_string).find(|hint| hint.contains(&file));
-    assert!(hint.is_some_and(|hint| hint.contains("may hold")), "{:?}", status.hints);
+    let hint = status.problems.iter().map(ToString::to_string).find(|hint| hint.contains(&file));
+    assert!(hint.is_some_and(|hint| hint.contains("may hold")), "{:?}", status.problems);
 
     // The operator moves the file to another machine. The warning clears without a restart.
     let home = tempfile::tempdir().unwrap();

@@ -78,9 +78,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
 
     // `paxosctl up --dry-run` shows the changes, and `up` makes them. A second `up` has nothing to do.
     let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("  start the node");
-    assert!(plan.stdout.ends_with(
-        "Plan: 0 hosts to update, 3 hosts to add, 0 nodes to restart, 0 leadership transfers.\n"
-    ));
+    assert!(plan.stdout.ends_with("Plan: 3 hosts to add, 0 nodes to restart.\n"));
     site.ctl(inventory, &["up", "--dry-run", "--detailed-exitcode"]).expect(10);
     site.ctl(inventory, &["up"]).expect(0).prints("audit ");
     site.ctl(inventory, &["up"]).expect(0).prints("No changes");
@@ -93,7 +91,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
 
     // `paxosctl status` must report a healthy cluster that can lose one more node.
     let healthy = ["status", "--wait", "healthy", "--timeout", "300s"];
-    site.ctl(inventory, &healthy).expect(0).prints("can lose 1 more");
+    site.ctl(inventory, &healthy).expect(0).prints("can lose 1 node");
 
     // Run the client commands from the operations guide.
     run_guide_examples(&site, &password);
@@ -125,7 +123,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
         (leads && status["leader_changes"].as_u64().unwrap() > changes).then_some(())
     });
     let is_down = format!("{leader} is down");
-    site.until_status_shows(inventory, 12, &["degraded", "can lose 0 more", &is_down]);
+    site.until_status_shows(inventory, 12, &["degraded", "cannot lose another node", &is_down]);
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
         .prints("  start the node")
@@ -137,11 +135,11 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     // cannot lose another node.
     let follower = eventually("a leader and others", || follower_of(&site.status(inventory)));
     site.partition(&follower);
-    site.until_status_shows(inventory, 12, &["can lose 0 more", "1 node not responding"]);
+    site.until_status_shows(inventory, 12, &["cannot lose another node", "nodes 2/3 up"]);
     let leader = eventually("a leader", || leader_of(&site.status(inventory)));
     redis_cli(&site, &leader, &password, &["SET", "k", "v"], "OK");
     site.heal(&follower);
-    site.ctl(inventory, &healthy).expect(0).prints("can lose 1 more");
+    site.ctl(inventory, &healthy).expect(0).prints("can lose 1 node");
     eventually("no lag is left", || {
         let rows = site.status(inventory)["rows"].clone();
         let caught_up = |row: &serde_json::Value| row["lag_slots"].as_u64().unwrap_or(0) == 0;

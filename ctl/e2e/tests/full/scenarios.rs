@@ -1,6 +1,7 @@
 //! End-to-end scenarios that use ssh hosts, containers, make targets and benchmarks. Many take
 //! minutes, and most need root. Run them with `make test-full`.
 
+mod advice;
 mod backup;
 mod bench;
 mod cloud_hosts;

@@ -111,11 +111,13 @@ async fn page_shows_a_killed_leader_and_keeps_its_last_state() {
         })
         .await;
     };
-    until_shown(&["Healthy", "3/3 up", &format!("leader n{leader}")]).await;
+    until_shown(&["Healthy", "3/3 up", "covers only the nodes", &format!("leader n{leader}")])
+        .await;
 
     cluster.node(leader).kill();
+    let down = format!("n{leader} is down");
     let start = format!("paxosctl start -n n{leader}");
-    until_shown(&["Degraded", "2/3 up", "DOWN", &start, &format!("n{leader} disconnected")]).await;
+    until_shown(&["Degraded", "2/3 up", &down, &start, &format!("n{leader} disconnected")]).await;
 
     cluster.node(own).kill();
     until_shown(&["No response from this node since", "Degraded", "2/3 up"]).await;
@@ -130,11 +132,9 @@ async fn page_explains_its_terms_in_tooltips() {
     };
     for (word, meaning) in [
         ("ballot", "c2/6.2 means configuration 2, round 6"),
-        ("chosen", "The log is final up to this slot"),
-        ("can lose", "How many more voters may fail"),
+        ("Chosen slots", "The log is final up to this slot"),
         ("INSECURE", "disable a security feature"),
-        ("clients=open", "Clients need no password"),
-        ("LEADER", "decides the order of all writes"),
+        ("leader", "decides the order of all writes"),
         ("slots behind", "this node is still missing"),
     ] {
         assert!(!browser.text().contains(meaning), "{word} is explained before it is hovered over");
@@ -179,7 +179,7 @@ async fn page_of_a_restarted_leader_graphs_the_time_before_its_start() {
         let graphs = browser.evaluate(script);
         graphs[0] == json!([format!("Leader changes {}", status.leader_changes), true, true])
             && graphs[1] == json!([format!("Chosen slots {}", status.chosen_slot), true, true])
-            && (&graphs[2][0], &graphs[2][1]) == (&json!("Replication lag 0"), &json!(true))
+            && (&graphs[2][0], &graphs[2][1]) == (&json!("Replication lag 0 slots"), &json!(true))
     })
     .await;
 }

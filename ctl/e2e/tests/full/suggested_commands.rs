@@ -66,7 +66,8 @@ fn paxosctl_accepts_every_verb_of_a_command_value() {
             Verb::MemberReplace => verb.with("n1 n4"),
             Verb::MemberSettings => verb.with("--lease-ms 500"),
             Verb::Restore => verb.with("--set-aside --drill FILE"),
-            Verb::MemberAdd
+            Verb::UserAdd
+            | Verb::MemberAdd
             | Verb::MemberPromote
             | Verb::MemberRemove
             | Verb::MemberRebuild

@@ -42,7 +42,7 @@ fn fits(screen: &str, columns: usize, texts: &[impl AsRef<str>]) -> bool {
 
 /// Returns the strings that the `run` view must show at every width.
 fn essentials_of_run(port: u16, servers: u16) -> Vec<String> {
-    let mut texts = ["leader n", "writes/s", "rejected", "CLIENTS AT", "LEADER", "= log slots"]
+    let mut texts = ["leader n", "writes/s", "rejected", "CLIENTS AT", "  leader  ", "= log slots"]
         .map(str::to_owned)
         .to_vec();
     for client in (0..servers).map(|index| port + 10 * index) {
@@ -56,7 +56,7 @@ fn essentials_of_run(port: u16, servers: u16) -> Vec<String> {
 /// Waits until the clock in the `run` view changes, which proves that the view was redrawn.
 fn until_next_second(terminal: &Tmux) {
     let clock = |screen: &str| {
-        let line = screen.lines().rfind(|line| line.contains("  chosen ") && line.contains("s  "));
+        let line = screen.lines().rfind(|line| line.contains("s   leader n"));
         line?.split_whitespace().next().map(str::to_owned)
     };
     let before = clock(&terminal.until("the clock", |screen| clock(screen).is_some()));
@@ -66,7 +66,10 @@ fn until_next_second(terminal: &Tmux) {
 
 /// Stops `run` as soon as it has enough writes for a verdict, and returns the last screen.
 fn stop_run(terminal: &Tmux) -> String {
-    let chosen = |line: &str| line.split_once("  chosen ")?.1.replace(' ', "").parse::<u64>().ok();
+    let chosen = |line: &str| {
+        let number = line.split_once("chosen slots ")?.1.split("   ").next()?;
+        number.replace(' ', "").parse::<u64>().ok()
+    };
     terminal.until("500 slots", |screen| screen.lines().filter_map(chosen).any(|slot| slot >= 500));
     terminal.press_ctrl_c();
     terminal.until_exit(0)
@@ -93,8 +96,12 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
         terminal.until(&format!("one view in {columns} columns"), |screen| {
             // Also check the last column title. Until `paxosctl` sees the new width, tmux truncates
             // the rows of the old view, so they would appear to fit too.
-            let last_title = if columns == 200 { " FSYNC p99" } else { " LAG" };
-            let is_complete = |line: &str| line.starts_with("NODE ") && line.ends_with(last_title);
+            let last_title = match columns {
+                200 => " APPLIED SLOT",
+                80 => " BALLOT",
+                _ => " LAG",
+            };
+            let is_complete = |line: &str| line.starts_with("NAME ") && line.ends_with(last_title);
             fits(screen, columns, &texts)
                 && screen.lines().map(str::trim_end).any(is_complete)
                 && screen.contains("APPLIED") == (columns == 200)
@@ -118,7 +125,7 @@ fn view_for_an_outdated_width_leaves_no_line_behind() {
     terminal.until("a view for 60 columns", |screen| {
         screen
             .lines()
-            .rfind(|line| line.starts_with("NODE "))
+            .rfind(|line| line.starts_with("NAME "))
             .is_some_and(|it| it.ends_with(" LAG"))
     });
     let history = terminal.history();
@@ -154,13 +161,12 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
     });
     let command = format!("`paxosctl -i .run/{port} start -n n8,n9`");
     let mut texts =
-        vec!["cluster local", "degraded", "7/9 up", "can lose 2 more", "STATE", "\nn9 "];
+        vec!["local is degraded", "slots/s", "7/9 up", "can lose only", "STATE", "\nn9 "];
     texts.push(&command);
     for columns in WIDTHS {
         watch.resize(columns);
         watch.until(&format!("one status in {columns} columns"), |screen| {
-            // At 80 columns, the growing lag of the dead nodes eventually displaces the RTT column.
-            let has_right_columns = columns == 80 || screen.contains("RTT") == (columns > 60);
+            let has_right_columns = screen.contains("VERSION") == (columns > 60);
             fits(screen, columns, &texts) && has_right_columns
         });
     }
@@ -169,8 +175,8 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
     // The final view includes all hints and may be taller than the terminal, so search the
     // scrollback too.
     let history = watch.history();
-    let last = &history[history.rfind("cluster local").expect(&history)..];
-    let terms = ["= election round", "chosen = log slots", "INSECURE = clients need no password"];
+    let last = &history[history.rfind("local is degraded").expect(&history)..];
+    let terms = ["replication lag", "INSECURE: clients need no password"];
     assert!(fits(last, 80, &[&texts[4..], &terms].concat()), "{last}");
     run.press_ctrl_c();
     run.until("the command exits", |screen| screen.contains("\nexit code "));
@@ -218,7 +224,7 @@ fn each_host_has_a_bar_that_fits_and_ends_with_its_copy() {
          quota over {fast_bytes} bytes limit rate over 64 kbytes/second drop;"
     );
     site.lab.output("n2", &format!("nft 'table {TABLE} {{ chain in {{ {rule} }}; }}'")).unwrap();
-    terminal.enter(&format!("{paxosctl} up --yes"));
+    terminal.enter(&format!("{paxosctl} up --yes -v"));
     for columns in WIDTHS {
         terminal.resize(columns);
         terminal.until(&format!("a full and a partial bar in {columns} columns"), |screen| {

@@ -4,7 +4,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use api::format::mebibytes;
+use api::format::size;
 use deploy::manage::bundle::{self, Item};
 use deploy::remote::route::{Port, Routes};
 use hosts::Host;
@@ -62,7 +62,7 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     context.ui.say(format!(
         "saved {count} files from {} hosts, {}; PROBLEMS.txt lists {} missing or incomplete items",
         hosts.len(),
-        mebibytes(bytes as u64),
+        size(bytes as u64),
         problems.len()
     ));
     Ok(())

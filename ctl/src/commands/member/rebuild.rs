@@ -65,7 +65,8 @@ impl Edit {
             );
         }
         files::write_atomically(path, &run.inventory.text)?;
-        run.progress.step(name, format!("now has id {id} in {}; commit this file", path.display()));
+        run.progress
+            .notice(name, format!("now has id {id} in {}; commit this file", path.display()));
         Ok(())
     }
 }

@@ -4,30 +4,23 @@
 use std::net::SocketAddr;
 
 use api::format::{group_digits, millis};
-use api::status::{self, NodeStatus, Role};
+use api::status::{Ballot, NodeStatus};
 use config::Listen;
 use deploy::remote::ssh::quote;
+use monitoring::health::{self, ClusterStatus, Expectations, Row, State as NodeState};
+use monitoring::sample::{self, Failure, Sample, Target, Via};
 use workload::stats::{Counts, Stats};
 
 use crate::commands::chaos::SERVERS_MIN;
+use crate::commands::status::view::{headline, statistics};
 use crate::local::LocalCluster;
 use crate::local::loopback::{self, State};
 use crate::ui::{Cell, Style, View};
 
-const COLUMNS: [&str; 9] = [
-    "NODE",
-    "STATE",
-    "CLIENTS AT",
-    "STATUS PAGE",
-    "BALLOT",
-    "CHOSEN",
-    "APPLIED",
-    "LAG",
-    "FSYNC p99",
-];
+const COLUMNS: [&str; 8] =
+    ["NAME", "STATE", "CLIENTS AT", "STATUS PAGE", "LAG", "FSYNC P99", "BALLOT", "APPLIED SLOT"];
 /// Columns to drop on a narrow terminal, in this order.
-const OPTIONAL_COLUMNS: [&str; 6] =
-    ["APPLIED", "FSYNC p99", "BALLOT", "CHOSEN", "LAG", "STATUS PAGE"];
+const OPTIONAL_COLUMNS: [&str; 5] = ["APPLIED SLOT", "BALLOT", "FSYNC P99", "LAG", "STATUS PAGE"];
 
 /// The parts of the view that never change.
 #[derive(Clone, Debug)]
@@ -60,7 +53,23 @@ impl ClusterInfo {
         }
     }
 
-    fn headline(&self) -> String {
+    /// Evaluates the cluster's health from one status per node, or `None` for a node that did not
+    /// respond.
+    pub(super) fn evaluate(&self, statuses: &[Option<NodeStatus>]) -> ClusterStatus {
+        let mut samples = Vec::new();
+        for ((id, (name, listen)), status) in (1..).zip(&self.nodes).zip(statuses) {
+            let (host, http) = (listen.http.ip().to_string(), listen.http.to_string());
+            let outcome = match status.clone() {
+                Some(status) => Ok(sample::Reading { status, via: Via::Http }),
+                None => Err(Failure::Stopped("it is not responding".to_owned())),
+            };
+            samples.push(Sample { target: Target { node: name.clone(), id, host, http }, outcome });
+        }
+        let expectations = Expectations { cluster: "local".to_owned(), ..Expectations::default() };
+        health::evaluate(&samples.into(), &expectations)
+    }
+
+    fn where_to_connect(&self) -> String {
         format!("connect Redis clients to the gateway: {}", self.gateway)
     }
 
@@ -96,7 +105,7 @@ impl ClusterInfo {
         let clients = ports(|listen| listen.client.port());
         let http_ports = ports(|listen| listen.http.port());
         let mut lines = vec![
-            self.headline(),
+            self.where_to_connect(),
             format!("nodes: ports {clients}"),
             format!("status pages: http://127.0.0.1, ports {http_ports}"),
             format!("data and logs: {}", self.dir),
@@ -110,26 +119,27 @@ impl ClusterInfo {
     pub(super) fn view(&self, reading: &Reading) -> View {
         let mut view = View::default();
         view.empty_line();
-        view.text("", Cell::new(self.headline(), Style::Bold));
-        view.facts(reading.consensus_summary());
+        view.text("", Cell::new(self.where_to_connect(), Style::Bold));
+        let status = &reading.status;
+        view.text("", headline(status));
+        view.facts(statistics(status));
+        let mut activity = vec![reading.elapsed()];
+        activity.extend(status.leader.as_ref().map(|leader| format!("leader {}", leader.name)));
         if reading.stats.clients() > 0 {
-            view.facts(reading.client_summary());
+            activity.extend(reading.client_summary());
         }
+        view.facts(activity);
         view.empty_line();
-        let nodes = self.nodes.iter().zip(reading.statuses);
-        let rows =
-            nodes.map(|((name, listen), status)| row(name, listen, status.as_ref(), reading));
+        let rows = self.nodes.iter().zip(&status.rows).map(|((_, listen), row)| cells(row, listen));
         view.table(&COLUMNS, &OPTIONAL_COLUMNS, rows);
-        let statuses = || reading.statuses.iter().flatten();
-        let leader = status::leader(statuses());
-        let ballot = leader.or(statuses().next()).map(|status| status.ballot);
-        view.note(crate::commands::status::legend(ballot));
+        let ballot = status.rows.iter().filter_map(|row| row.ballot).max();
+        view.note(legend(status.leader.as_ref().map(|leader| leader.ballot).or(ballot)));
         view.empty_line();
         view.note([format!("data and logs: {}", self.dir)]);
         view.tip("in another terminal: ", self.commands());
         // Suggest killing the leader only if a majority of the nodes would remain.
-        if statuses().count() > self.nodes.len() / 2 + 1
-            && let Some(tip) = leader.and_then(|leader| self.kill_tip(&leader.name))
+        if status.headroom > 0
+            && let Some(tip) = status.leader.as_ref().and_then(|leader| self.kill_tip(&leader.name))
         {
             view.tip("", tip);
         }
@@ -140,33 +150,44 @@ impl ClusterInfo {
     }
 }
 
-/// Formats a node as a table row. If `status` is `None`, the node is down and the numeric columns
-/// are omitted.
-fn row(name: &str, listen: &Listen, status: Option<&NodeStatus>, reading: &Reading) -> Vec<Cell> {
-    let state = match status.map(|status| status.role) {
-        None => Cell::new("down", Style::Bad),
-        Some(Role::Leader) => Cell::new("LEADER", Style::Good),
-        Some(other) => other.to_string().into(),
-    };
-    let page = format!("http://{}", listen.http);
-    let mut row = vec![name.into(), state, listen.client.to_string().into(), page.into()];
-    if let Some(status) = status {
-        let numbers = [
-            status.ballot.to_string(),
-            group_digits(status.chosen_slot),
-            group_digits(status.applied_slot),
-            reading.lag(status).to_string(),
-            status.sync_p99_us.map_or("-".to_owned(), millis),
-        ];
-        row.extend(numbers.map(Cell::from));
+/// Returns the legend that explains the Paxos terms in the view, using `ballot` as the example.
+fn legend(ballot: Option<Ballot>) -> Vec<String> {
+    let mut legend = Vec::new();
+    if let Some(ballot @ Ballot { configuration, round, node }) = ballot {
+        let configuration = match configuration {
+            0 => String::new(),
+            number => format!("configuration {number}, "),
+        };
+        legend
+            .push(format!("ballot {ballot} = {configuration}election round {round}, node {node}"));
     }
-    row
+    legend.push("chosen = log slots stored by a majority".to_owned());
+    legend
+}
+
+/// Formats a node as a table row, in the order of [`COLUMNS`].
+fn cells(row: &Row, listen: &Listen) -> Vec<Cell> {
+    let or_dash = |text: Option<String>| Cell::from(text.unwrap_or_else(|| "-".to_owned()));
+    let style = match (&row.reason, row.state) {
+        (Some(_), _) => Style::Bad,
+        (None, NodeState::Leader) => Style::Good,
+        (None, _) => Style::Plain,
+    };
+    vec![
+        (&row.node).into(),
+        Cell::new(row.role_text().unwrap_or(row.state_text()), style),
+        listen.client.to_string().into(),
+        format!("http://{}", listen.http).into(),
+        or_dash(row.lag_slots.map(group_digits)),
+        or_dash(row.sync_p99_us.map(millis)),
+        or_dash(row.ballot.map(|ballot| ballot.to_string())),
+        or_dash(row.applied_slot.clone()),
+    ]
 }
 
 /// The state of the nodes and the clients at one moment.
 pub(super) struct Reading<'a> {
-    /// One status per node, or `None` if the node did not respond.
-    pub(super) statuses: &'a [Option<NodeStatus>],
+    pub(super) status: ClusterStatus,
     pub(super) stats: &'a Stats,
     /// The client counters for the last `recent_seconds`.
     pub(super) recent: &'a Counts,
@@ -174,14 +195,8 @@ pub(super) struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Returns three strings: the elapsed time, the leader, and the highest chosen slot.
-    pub(super) fn consensus_summary(&self) -> [String; 3] {
-        let leader = match status::leader(self.statuses.iter().flatten()) {
-            Some(status) => format!("leader {} ballot {}", status.name, status.ballot),
-            None => "no leader".to_owned(),
-        };
-        let seconds = self.stats.elapsed().as_secs();
-        [format!("{seconds}s"), leader, format!("chosen {}", group_digits(self.chosen_slot()))]
+    pub(super) fn elapsed(&self) -> String {
+        format!("{}s", self.stats.elapsed().as_secs())
     }
 
     /// Describes the test clients: their recent throughput and latency, and their failures since
@@ -201,19 +216,47 @@ impl Reading<'_> {
     pub(super) fn per_second(&self, count: u64) -> f64 {
         count as f64 / self.recent_seconds
     }
-
-    pub(super) fn chosen_slot(&self) -> u64 {
-        self.statuses.iter().flatten().map(|status| status.chosen_slot).max().unwrap_or(0)
-    }
-
-    /// Returns the node's lag: the number of log slots between its applied slot and the highest
-    /// chosen slot on any node.
-    pub(super) fn lag(&self, node: &NodeStatus) -> u64 {
-        self.chosen_slot().saturating_sub(node.applied_slot)
-    }
 }
 
 /// Returns this binary's name as the user invoked it, because `make run` does not add it to PATH.
 pub(super) fn invoked_as() -> String {
     quote(&std::env::args_os().next().unwrap_or_default().to_string_lossy())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The nodes are read at different moments, so their slots differ by more than the real lag.
+    #[test]
+    fn lag_is_what_the_leader_reports() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let nodes =
+            ["n1", "n2"].map(|name| (name.to_owned(), Listen::new(address, address, address)));
+        let info = ClusterInfo {
+            gateway: address,
+            nodes: nodes.into(),
+            dir: String::new(),
+            has_redis_cli: false,
+            kill_tip_dir: None,
+        };
+        let node = |id, slot| NodeStatus {
+            cluster: "local".to_owned(),
+            id,
+            chosen_slot: slot,
+            applied_slot: slot,
+            ..NodeStatus::default()
+        };
+        let peers = vec![api::status::Peer { id: 2, lag_slots: 2, ..Default::default() }];
+        let leader = NodeStatus { role: api::status::Role::Leader, peers, ..node(1, 1_000) };
+        let status = info.evaluate(&[Some(leader), Some(node(2, 912))]);
+        assert_eq!(status.rows[1].lag_slots, Some(2));
+    }
+
+    #[test]
+    fn each_part_of_a_ballot_is_explained() {
+        let explained = |configuration| legend(Some(Ballot { configuration, round: 6, node: 3 }));
+        assert_eq!(explained(0)[0], "ballot 6.3 = election round 6, node 3");
+        assert_eq!(explained(2)[0], "ballot c2/6.3 = configuration 2, election round 6, node 3");
+    }
 }

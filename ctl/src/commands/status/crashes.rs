@@ -1,17 +1,18 @@
 //! Adds the hosts' crash reports to the status when a client request keeps crashing the nodes.
 
-use deploy::discovery::crashes::{self, Advice};
+use deploy::discovery::crashes;
 use deploy::discovery::facts::AllFacts;
 use hosts::Inventory;
+use monitoring::health::Problem;
 use monitoring::sample::{Failure, Sample};
 
-/// Marks each crashing node's poll result as `Failure::Crashing`, and returns advice for the
-/// operator. `facts` covers only the hosts that were queried over ssh.
+/// Marks each crashing node's poll result as `Failure::Crashing`, and returns the problem that
+/// causes the crashes. `facts` covers only the hosts that were queried over ssh.
 pub(super) fn mark_crashing_nodes(
     inventory: &Inventory,
     samples: &mut [Sample],
     mut facts: AllFacts,
-) -> Option<Advice> {
+) -> Option<Problem> {
     for sample in samples {
         let host_facts = facts.entry(sample.target.id).or_default();
         if let Ok(reading) = &sample.outcome {
@@ -21,5 +22,5 @@ pub(super) fn mark_crashing_nodes(
             sample.outcome = Err(Failure::Crashing(crash.to_string()));
         }
     }
-    crashes::advice(inventory, &facts)
+    Some(crashes::advice(inventory, &facts)?.problem)
 }

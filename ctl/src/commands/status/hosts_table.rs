@@ -1,32 +1,34 @@
 //! The table of hosts in `paxosctl status -o wide`: the process, release and data on each host.
 
-use api::format::duration;
-use api::messages::{Message, message};
+use api::format::{duration, size};
+use api::messages::{Verb, message};
 use deploy::discovery::facts::{Data, Facts, Identity};
 use deploy::protocol::Boot;
 use hosts::{Host, Inventory};
+use monitoring::health::{Problem, Relation, Severity};
 use serde_json::{Value, json};
 
 use super::Details;
+use super::reader::host_problems;
 use crate::cluster;
 use crate::error::Result;
 use crate::job::Context;
 use crate::ui::{Cell, Style};
 
 const COLUMNS: [&str; 10] = [
-    "NODE",
+    "NAME",
     "PROCESS",
-    "UP",
+    "UPTIME",
     "RELEASE",
     "DATA",
-    "FREE",
+    "DISK FREE",
     "AT BOOT",
     "ARCH",
     "DEPLOY DIR",
     "DATA DIR",
 ];
 
-/// Reads the selected hosts over ssh. A host that cannot be read gets a hint with the reason.
+/// Reads the selected hosts over ssh. A host that cannot be read gets a warning with the reason.
 pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Details> {
     let hosts = cluster::select(context, inventory)?;
     let fleet = cluster::connect_selected(context, inventory).await?;
@@ -43,22 +45,19 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         })
     };
     let rows = hosts.iter().map(|host| row(host, facts.get(&host.id)));
-    let hints = errors.iter().map(|error| match &error.hints[..] {
-        [] => error.message(),
-        hints => message!(error.message(), ": ", Message::join(hints, "\nhint: ")),
-    });
-    let problem_hints = |host: &&Host| {
-        let problems = facts.get(&host.id).into_iter().flat_map(|facts| &facts.problems);
-        let problems =
-            problems.map(|problem| deploy::remote::diagnosis::of(host, problem).message());
-        let corruption =
-            facts.get(&host.id).and_then(|facts| facts.modification_warning(&host.name));
-        Vec::from_iter(problems.chain(corruption.map(|it| it.hint().into())))
-    };
+    let mut problems = Vec::new();
+    for error in &errors {
+        let name = error.host.as_deref().unwrap_or_default();
+        let problem = Problem::new(Severity::Warning, error.message()).related(Relation::Symptom);
+        problems.push(problem.advise(message!(Verb::Check.on(name), " shows what to do")));
+    }
+    for (host, facts) in hosts.iter().filter_map(|host| Some((host, facts.get(&host.id)?))) {
+        problems.extend(host_problems(host, facts, facts.status.is_none()));
+    }
     Ok(Details {
         json: json!({ "hosts": hosts.iter().map(host_json).collect::<Vec<Value>>() }),
         text: format!("\n{}", context.ui.table(&COLUMNS, rows)),
-        hints: hints.chain(hosts.iter().flat_map(problem_hints)).collect(),
+        problems,
     })
 }
 
@@ -113,7 +112,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
         uptime.into(),
         release,
         data_cell(&facts.data),
-        or_dash(facts.data_disk.as_ref().map(|disk| size_with_unit(disk.free_bytes))).into(),
+        or_dash(facts.data_disk.as_ref().map(|disk| size(disk.free_bytes))).into(),
         Cell::new(boot.to_string(), warn_if(boot == Boot::None)),
         (&facts.arch).into(),
         host.deploy_dir.display().to_string().into(),
@@ -131,16 +130,5 @@ fn data_cell(data: &Data) -> Cell {
         Data::Unavailable { .. } => Cell::new("temporarily unreadable", Style::Warn),
         Data::Unidentified { files } => Cell::new(format!("{files} unknown files"), Style::Warn),
         Data::Broken { .. } => Cell::new("unreadable", Style::Bad),
-    }
-}
-
-fn size_with_unit(bytes: u64) -> String {
-    const KIB: u64 = 1 << 10;
-    const MIB: u64 = 1 << 20;
-    const GIB: u64 = 1 << 30;
-    match bytes {
-        0..MIB => format!("{} KiB", bytes / KIB),
-        MIB..GIB => format!("{} MiB", bytes / MIB),
-        _ => format!("{:.1} GiB", bytes as f64 / GIB as f64),
     }
 }

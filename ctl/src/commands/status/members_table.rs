@@ -2,10 +2,11 @@
 //! with the inventory.
 
 use api::format::pluralize;
-use api::messages::Message;
+use api::messages::{Command, Verb, message};
 use api::status::{self, Configuration, Member, MemberRole};
 use deploy::plan::cluster_settings::ClusterSettings;
 use hosts::{Host, Inventory};
+use monitoring::health::{Problem, Severity};
 use monitoring::sample::Sample;
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ use super::Details;
 use crate::job::Context;
 use crate::ui::{Cell, Style, View};
 
-const COLUMNS: [&str; 7] = ["NODE", "ID", "MEMBER", "INVENTORY", "PEER", "CLIENT", "HTTP"];
+const COLUMNS: [&str; 7] = ["NAME", "ID", "MEMBER", "INVENTORY", "PEER", "CLIENT", "HTTP"];
 
 /// Returns the members and settings of the newest configuration that any node reports, side by side
 /// with the inventory.
@@ -23,7 +24,7 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     let Some(live) = status::newest_configuration(statuses()) else {
         let json = json!({ "configuration": null, "members": [] });
         let text = "the members are unknown, because no node is responding\n".to_owned();
-        return Details { json, text, hints: Vec::new() };
+        return Details { json, text, problems: Vec::new() };
     };
     // List the inventory's hosts first, then any members that are missing from the inventory.
     let hosts = inventory.hosts.iter().map(|host| (host.id, Some(host)));
@@ -50,16 +51,13 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     ]);
     view.text("settings: ", settings);
     view.table(&COLUMNS, &[], rows);
-    // Only add hints about addresses. Hints about mismatched members and roles are already part of
-    // the main status.
-    let hints = inventory
-        .hosts
-        .iter()
-        .filter_map(|host| address_mismatch_hint(host, live.member(host.id)?));
+    // The main status already reports mismatched members and roles.
+    let problems =
+        inventory.hosts.iter().filter_map(|host| address_mismatch(host, live.member(host.id)?));
     Details {
         json: json!({ "configuration": configuration, "members": members }),
         text: context.ui.fit(&view),
-        hints: hints.collect(),
+        problems: problems.collect(),
     }
 }
 
@@ -104,16 +102,16 @@ fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>)
     (json, cells.to_vec())
 }
 
-/// Returns a hint if one of the member's addresses in the replicated log differs from the
+/// Returns a warning if one of the member's addresses in the replicated log differs from the
 /// inventory.
-fn address_mismatch_hint(host: &Host, member: &Member) -> Option<Message> {
+fn address_mismatch(host: &Host, member: &Member) -> Option<Problem> {
     let in_inventory = [host.peer_endpoint(), host.client_endpoint(), host.http_endpoint()];
     let pairs = [&member.peer, &member.client, &member.http].into_iter().zip(in_inventory);
     let (in_log, in_inventory) = pairs
         .into_iter()
         .find(|(in_log, in_inventory)| !in_log.is_empty() && *in_log != in_inventory)?;
-    Some(Message::from(format!(
-        "{} has the address {in_log}, but {in_inventory} in the inventory: `paxosctl up` changes the address",
-        host.name
-    )).about(&host.name))
+    let name = &host.name;
+    let cause = format!("{name} has the address {in_log}, but {in_inventory} in the inventory");
+    let advice = message!(Command::from(Verb::Up), " changes the address");
+    Some(Problem::new(Severity::Warning, cause).about(name).advise(advice))
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::format::{mebibytes, sanitize_text};
+use api::format::{sanitize_text, size};
 use api::messages::{Message, message};
 use hosts::Host;
 use paxos_host::protocol::{Boot, Directory, Disk, NODE_ACCOUNT, PortUse, Probe, Volatile};
@@ -223,8 +223,8 @@ fn check_start_at_boot(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult
              /etc/cron.deny"
         ));
     }
-    if let Some(finding) = facts.modification_warning(&host.name) {
-        return warn(finding.hint());
+    if let Some(problem) = facts.modification_warning(&host.name) {
+        return warn(problem);
     }
     if !wants_autostart {
         return pass(format!(
@@ -306,7 +306,7 @@ fn check_deploy_disk(host: &Host, probe: &Probe) -> Vec<CheckResult> {
     let Some(disk) = probe.deploy_disk.filter(|disk| disk.free_bytes < DEPLOY_FAIL_BYTES) else {
         return Vec::new();
     };
-    let (free, deploy_dir) = (mebibytes(disk.free_bytes), host.deploy_dir.display());
+    let (free, deploy_dir) = (size(disk.free_bytes), host.deploy_dir.display());
     vec![fail(format!(
         "only {free} free for the binaries in {deploy_dir}: delete files on that disk"
     ))]

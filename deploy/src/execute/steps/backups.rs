@@ -63,7 +63,7 @@ pub(crate) async fn send_test_backup(
         return Err(error);
     }
     let file = report.newest.map(|newest| newest.file).unwrap_or_default();
-    run.progress.step(&plan.name, format!("sent {file}"));
+    run.progress.notice(&plan.name, format!("sent {file}"));
     Ok(())
 }
 

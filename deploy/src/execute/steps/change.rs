@@ -123,7 +123,7 @@ pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses
     let addresses = api::admin::Addresses::new(&to.peer, &to.client, &to.http);
     let change = MemberChange::Move { member: plan.id.to_string(), to: addresses };
     request_change(run, "change member addresses in the log", is_done, change).await?;
-    run.progress.step(&plan.name, format!("clients now reach this node at {}", to.client));
+    run.progress.notice(&plan.name, format!("clients now reach this node at {}", to.client));
     Ok(())
 }
 

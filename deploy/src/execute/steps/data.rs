@@ -34,7 +34,7 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
         });
         let request = SetAside { backup };
         let directory = member.call("set the old data aside", request).await?;
-        run.progress.step(&plan.name, format!("the old data is in {directory:.200}"));
+        run.progress.notice(&plan.name, format!("the old data is in {directory:.200}"));
         Ok(())
     })
     .await

@@ -83,8 +83,11 @@ pub(crate) async fn set_up_supervisor(
     Ok(())
 }
 
-/// Saves a copy of the inventory on the host in case the original is lost.
+/// Saves a copy of the inventory on the host in case the original is lost, and the list of
+/// services for the node's status page.
 pub(crate) async fn copy_inventory(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
     member.write_file(TextFile::Preset, render::preset_file(run.inventory)?).await?;
+    let services = render::service_listings(run.inventory, &member.host);
+    member.write_file(TextFile::Services, services).await?;
     member.write_file(TextFile::Inventory, Some(run.inventory.text.clone())).await
 }

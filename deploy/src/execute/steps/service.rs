@@ -20,8 +20,10 @@ pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Resul
     // Print the socket path on first installation. For a gateway that is already installed, the
     // plan shows the path as a changed setting instead.
     if let Some(path) = member.host.socket() {
-        run.progress
-            .step(&member.host.name, format!("will listen on the Unix socket {}", path.display()));
+        run.progress.notice(
+            &member.host.name,
+            format!("will listen on the Unix socket {}", path.display()),
+        );
     }
     let mark = role::settings::owner_marker(run.inventory, &member.host);
     member.write_file(TextFile::Companion, Some(mark)).await

@@ -29,7 +29,8 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
         }
         started => started?,
     };
-    run.progress.step(&plan.name, format!("{} {pid}", if is_new { "started" } else { "running" }));
+    let verb = if is_new { "started" } else { "running" };
+    run.progress.step(&plan.name, format!("{verb} (pid {pid})"));
     Ok(())
 }
 
@@ -56,7 +57,11 @@ pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
     } else {
         "; its host could not record the stop and will start it at the next boot"
     };
-    run.progress.step(&member.host.name, format!("{outcome}{warning}"));
+    let (name, text) = (&member.host.name, format!("{outcome}{warning}"));
+    match was_killed || !is_recorded {
+        true => run.progress.notice(name, text),
+        false => run.progress.step(name, text),
+    }
     Ok(())
 }
 

@@ -1,15 +1,18 @@
-//! Collects the state of all nodes for the status page by scraping their `/status` endpoints, as
-//! `paxosctl status` does. The nodes are scraped on demand, while a browser waits, and the result
+//! Collects the state of all nodes and services for the status page by scraping their `/status` endpoints, as
+//! `paxosctl status` does. They are scraped on demand, while a browser waits, and the result
 //! is shared by all browsers for [`AGE_MAX`].
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::service::{LISTINGS_FILE, Listing};
 use api::status::{Member, NodeStatus};
 use monitoring::graphs::Point;
-use monitoring::sample::{Failure, Reading, Sample, Target, Via};
+use monitoring::health::Observations;
+use monitoring::sample::{Failure, Reading, Sample, ServiceSample, Target, Via};
 use monitoring::scrape::{self, Deadlines};
 use monitoring::{http, overview};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::Endpoints;
@@ -19,6 +22,8 @@ use store::commands::split_address;
 const AGE_MAX: Duration = Duration::from_millis(800);
 /// A peer that does not respond within this time is shown as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limits the file descriptors that the page uses, because there may be hundreds of gateways.
+const SERVICE_CONNECTIONS_MAX: usize = 16;
 /// How often the node compares its status with the previous one, to build the history of the last
 /// hour.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -51,9 +56,11 @@ impl Endpoints {
         // request would connect to all peers, and a flood of requests would exhaust the node's file
         // descriptors.
         let reading = tokio::spawn(async move {
-            let samples = endpoints.scrape_members(&status).await;
-            let histories = endpoints.histories(&samples, status.id).await;
-            let overview = overview::overview(&samples, &histories, status.id);
+            let (nodes, services) =
+                tokio::join!(endpoints.scrape_members(&status), scrape_services(&status.cluster));
+            let histories = endpoints.histories(&nodes, status.id).await;
+            let observations = Observations { nodes, services, from_hosts: Vec::new() };
+            let overview = overview::overview(&observations, &histories, status.id);
             let json = serde_json::to_string(&overview).expect("an overview serializes to JSON");
             *newest = Some((Instant::now(), json.clone()));
             json
@@ -112,4 +119,35 @@ impl Endpoints {
         samples.sort_by_key(|sample| sample.target.id);
         samples
     }
+}
+
+/// Returns the gateways and the monitor that `paxosctl up` listed for this node.
+fn service_listings() -> Option<Vec<Listing>> {
+    let (deploy_dir, _) = crate::os::binary::installed_dirs()?;
+    serde_json::from_slice(&std::fs::read(deploy_dir.join(LISTINGS_FILE)).ok()?).ok()
+}
+
+/// Reads the services of `cluster`. One that is not read within [`RESPONSE_TIMEOUT`] counts as not
+/// checked.
+async fn scrape_services(cluster: &str) -> Vec<ServiceSample> {
+    let permits = Arc::new(Semaphore::new(SERVICE_CONNECTIONS_MAX));
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    let mut tasks = Vec::new();
+    for Listing { name, role, host, http } in service_listings().unwrap_or_default() {
+        let (cluster, permits) = (cluster.to_owned(), Arc::clone(&permits));
+        tasks.push(tokio::spawn(async move {
+            let _permit = permits.acquire().await;
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let outcome = match http {
+                Some(address) => scrape::scrape_service(&cluster, &name, &address, time_left).await,
+                None => Err(Failure::NotChecked("only its own host can read it".to_owned())),
+            };
+            ServiceSample { name, role, host, outcome }
+        }));
+    }
+    let mut samples = Vec::new();
+    for task in tasks {
+        samples.push(task.await.expect("the task neither panics nor is aborted"));
+    }
+    samples
 }

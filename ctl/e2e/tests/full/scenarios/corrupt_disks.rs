@@ -196,7 +196,7 @@ fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
         text.replace("id = 1", "id = 4").replace("id = 2", "id = 5")
     );
     site.lab.output("n2", "ls /var/lib/paxos/replaced-*/journal/segment-*").unwrap();
-    site.ctl(&inventory, &HEALTHY).expect(0).prints("can lose 1 more");
+    site.ctl(&inventory, &HEALTHY).expect(0).prints("can lose 1 node");
     ctl("call -n n2 GET k").expect(0).prints("kept");
     ctl("up").expect(0).prints("No changes");
 }

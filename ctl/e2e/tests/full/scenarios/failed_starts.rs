@@ -146,8 +146,10 @@ fn check_cell(case: &Case, victims: &[&str]) {
     }
     let status = eventually(case.cause, || {
         let status = cluster.ctl("status");
-        let names_cause = status.stdout.contains(case.status_cause.unwrap_or(case.cause))
-            && (victims == ONE_NODE || status.stdout.contains("(same for n2)"));
+        // Two causes share a line only if they are identical, which file names can prevent.
+        let cause_count = status.stdout.matches(case.status_cause.unwrap_or(case.cause)).count()
+            + status.stdout.matches("(same for n2)").count();
+        let names_cause = cause_count >= victims.len();
         // The host keeps restarting a failing node, so `status` may see it as starting. Retry in
         // that case.
         (names_cause && !status.stdout.contains(" is starting: ")).then_some(status)
@@ -175,7 +177,7 @@ fn check_cell(case: &Case, victims: &[&str]) {
             let status = eventually("the advice for a majority", || {
                 Some(cluster.ctl("status")).filter(|it| it.stdout.contains("too few voters"))
             });
-            assert_eq!(status.suggested(), ["stop --all", "recover"]);
+            assert_eq!(status.suggested(), ["stop --all"]);
             cluster.ctl("stop --all --yes").expect(0);
             cluster.ctl("recover --yes --accept-data-loss NAME --accept-damage").expect(0);
         }
@@ -241,8 +243,8 @@ impl Cluster {
     }
 
     /// Follows the hint that `status` printed. First performs the manual step (`by_hand`), then
-    /// runs the hint's shell commands as root on the hosts, and finally runs its first `paxosctl`
-    /// command.
+    /// runs the hint's shell commands as root on the hosts, and finally runs the `paxosctl`
+    /// commands.
     fn follow_lossless_advice(
         &self,
         status: &CommandOutput,
@@ -251,8 +253,7 @@ impl Cluster {
         victims: &[&str],
     ) {
         let cause = case.status_cause.unwrap_or(case.cause);
-        let is_advice = |line: &&str| line.starts_with("hint: ") && line.contains(cause);
-        let hint = status.stdout.lines().find(is_advice).unwrap();
+        let hint = status.stdout.lines().skip_while(|line| !line.contains(cause)).nth(1).unwrap();
         let quoted = hint.split('`').skip(1).step_by(2);
         for host in victims {
             by_hand(self, host);
@@ -261,14 +262,14 @@ impl Cluster {
                 self.on(host, command);
             }
         }
-        // `status` merges identical hints, so a single command starts all the failed nodes.
-        let command = quoted.clone().find_map(|text| text.strip_prefix("paxosctl -i ")).unwrap();
-        let (_inventory, arguments) = command.split_once(' ').unwrap();
-        self.ctl(&format!("{arguments} --yes")).expect(0);
+        // `status` merges identical problems, so a single command usually starts all failed nodes.
+        for arguments in status.suggested() {
+            self.ctl(&format!("{arguments} --yes")).expect(0);
+        }
     }
 
     fn expect_all_keys(&self) {
-        self.site.ctl(&self.inventory, &HEALTHY).expect(0).prints("can lose 1 more");
+        self.site.ctl(&self.inventory, &HEALTHY).expect(0).prints("can lose 1 node");
         for host in HOSTS {
             assert_eq!(self.site.key_count(&self.inventory, host), KEY_COUNT, "at {host}");
         }

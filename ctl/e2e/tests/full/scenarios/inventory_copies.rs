@@ -44,6 +44,9 @@ fn lost_inventory_is_recovered_and_one_host_cannot_forge_it() {
     init(&[&n2]).expect(4).prints("cannot read the inventory");
 
     fs::write(home.join("mine.toml"), init(&[&n1, &n3]).expect(0).stdout).unwrap();
-    run("mine.toml", &HEALTHY).expect(0).prints("can lose 1 more");
-    run("mine.toml", &["up", "--dry-run"]).expect(0).prints("0 hosts to add, 0 nodes to restart");
+    run("mine.toml", &HEALTHY).expect(0).prints("can lose 1 node");
+    run("mine.toml", &["up", "--dry-run"])
+        .expect(0)
+        .never_prints("to add")
+        .prints("0 nodes to restart");
 }

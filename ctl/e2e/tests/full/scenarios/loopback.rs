@@ -93,9 +93,11 @@ fn user_gets_a_cluster_and_commands_that_work_as_printed() {
         .prints("3/3 up")
         .prints("it needs Prometheus")
         .prints("debug build");
+    let text = format!("{}{}", output.stdout, output.stderr);
+    assert!(text.lines().count() <= 35, "{text}");
     // Do not check the exit code: the last printed command is `status`, which may still see the
     // node that an earlier command killed.
-    user.run(printed_commands(&output)).prints("OK\nhello\n").prints("LEADER");
+    user.run(printed_commands(&output)).prints("OK\nhello\n").prints("  leader  ");
     let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
     crate::run::connect_as_in_readme(&readme, user.port);
 

@@ -121,7 +121,7 @@ fn lab_commands_create_and_remove_a_cluster() {
     let shown = eventually("a healthy cluster", || {
         Some(documented(show, &[&inventory])).filter(|shown| shown.code == 0)
     });
-    let shown = shown.prints("healthy").prints("can lose 1 more");
+    let shown = shown.prints("healthy").prints("can lose 1 node");
     for host in ["n1", "n2", "n3"] {
         assert!(shown.stdout.contains(host), "{}", shown.stdout);
     }

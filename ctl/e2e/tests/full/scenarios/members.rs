@@ -154,7 +154,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     assert_eq!(cluster.voters(), ["n1", "n2", "n3"]);
     cluster.ctl(&["up"]).expect(0);
     cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).prints("No changes");
-    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
+    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
     await_more_writes(&load).await;
     verify_writes(load.stop().await, &cluster.target(&["n1", "n2", "n3"]), &[]).await;
 }
@@ -240,7 +240,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
 async fn pitfall_113_member_returns_after_all_others_were_replaced() {
     let Some(cluster) = replaced_while_n3_was_stopped("slept") else { return };
     cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).prints("was given the address of");
-    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
+    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
     assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
@@ -299,7 +299,7 @@ fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
     assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
     cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).prints("member add n4");
     cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("not a member").prints("voter");
-    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
+    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
 
     // Change a cluster setting. Repeating the command does nothing.
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
@@ -478,7 +478,7 @@ mod long_runs {
         assert_eq!(cluster.voters(), ["n4", "n5", "n6"]);
         cluster.ctl(&["up"]).expect(0);
         cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).prints("No changes");
-        cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
+        cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
         // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
         // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed. Both errors
         // mean that the command was not executed.

@@ -370,7 +370,7 @@ fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
     // On a busy machine, hints about slow disks may follow.
     assert_eq!(output.suggested()[0], "rollback", "{output:?}");
     site.ctl(inventory, &["rollback", "--yes"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0).never_prints("hint: a `rollback`");
+    site.ctl(inventory, &HEALTHY).expect(0).never_prints("a `rollback`");
 }
 
 fn plan_warns_of_a_restart_that_would_lose_the_quorum(site: &Site, inventory: &Path) {
@@ -401,13 +401,10 @@ fn status_finishes_despite_a_dead_host() {
     ours.set_nonblocking(true).unwrap();
     let mut output = String::new();
     ours.read_to_string(&mut output).expect("the output is closed when the command exits");
-    // `status` reports n3 as "not responding", or as "not readable from here" if the leader heard
-    // from n3 a moment ago. In that case n3 is known to be alive, although this machine cannot
-    // reach it.
+    // `status` reports n3 as missing, or as unreadable if the leader heard from n3 a moment ago. In
+    // that case n3 is known to be alive, although this machine cannot reach it.
     let is_partial = |output: &str| {
-        ["1 node not responding", "1 node not readable from here"]
-            .iter()
-            .any(|t| output.contains(t))
+        ["nodes 2/3 up", "1 node cannot be read from here"].iter().any(|t| output.contains(t))
     };
     assert!(is_partial(&output), "{output}");
     site.heal("n3");

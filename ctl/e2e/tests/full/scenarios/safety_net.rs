@@ -123,7 +123,7 @@ fn replace_a_member(kinds: &[HostKind], interruptions: Interruptions) {
     hosts.ctl(&replace).expect(0).prints("No changes");
     assert_eq!(net.members(&["voter"]), replaced);
     assert_eq!(hosts.site().running_release("n1"), None);
-    hosts.until_healthy().prints("can lose 1 more");
+    hosts.until_healthy().prints("can lose 1 node");
     hosts.check_kinds();
     hosts.ctl(&["debug", "audit"]).expect(0).prints("member replace n1 n4");
 }

@@ -76,7 +76,7 @@ fn lost_cluster_needs_a_restore(site: &Site, inventory: &Path) {
         ];
         for (command, code) in commands {
             let output = site.ctl(inventory, command).expect(code);
-            assert_eq!(output.suggested(), [restore, "destroy"], "{output:?}");
+            assert_eq!(output.suggested(), [restore], "{output:?}");
         }
     }
 }

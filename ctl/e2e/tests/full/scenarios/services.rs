@@ -64,8 +64,8 @@ fn whole_system_runs(system: &System) {
         .expect(0)
         .prints("No changes. ")
         .prints("No changes for near, far, monitor.");
-    system.await_status(&["scrapes all 5 targets", "runs prometheus, grafana, alertmanager"]);
-    system.ctl("status").never_prints("is missing").never_prints("a different release");
+    system.await_status(&["scrapes 5 of 5 targets", "runs prometheus, grafana, alertmanager"]);
+    system.ctl("status -o wide").never_prints("is missing").never_prints("a different release");
     let grafana = system.open_tunnel("grafana");
     assert_eq!(http_get(&grafana.address, &grafana.path).0, 200);
     let health = http_get(&grafana.address, "/api/datasources/uid/paxos-prometheus/health");
@@ -81,7 +81,7 @@ fn whole_system_runs(system: &System) {
         system.write_inventory(&[1, 2, 3, 5], &services);
         system.ctl("member replace n3 n5 --yes").expect(0).prints("send the scrape targets");
     });
-    system.await_status(&["scrapes all 5 targets", "did not load its Prometheus plugin"]);
+    system.await_status(&["scrapes 5 of 5 targets", "did not load its Prometheus plugin"]);
     system.ctl("status").never_prints("is missing");
 
     until("the draining process has exited", || site.running_release("n4").is_some());
@@ -96,7 +96,7 @@ fn whole_system_runs(system: &System) {
     for host in ["n4", "n5", "n1", "n2"] {
         site.lab.power_on(host).unwrap();
     }
-    system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
+    system.await_status(&["scrapes 5 of 5 targets"]);
     system.connect("n1");
     system.connect("n4");
     assert!(system.socket_responds("n4"));

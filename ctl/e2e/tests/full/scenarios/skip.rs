@@ -50,7 +50,7 @@ fn request_that_exhausts_memory_is_reported_and_skipped() {
     let mut client = TcpStream::connect((site.address("n2"), 6379)).unwrap();
     client.write_all(requests.as_bytes()).unwrap();
     let cause = "killed by the kernel's OOM killer during EVAL in slot";
-    site.until_status_shows(&inventory, 5, &["CRASHING", cause, "from a client of node 2"]);
+    site.until_status_shows(&inventory, 5, &["crashing", cause, "from a client of node 2"]);
     let status = ctl(&["status"]);
     println!("{}", status.stdout);
     assert_eq!(status.suggested()[0], "skip");

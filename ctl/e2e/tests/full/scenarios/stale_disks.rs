@@ -48,7 +48,7 @@ impl Cluster {
 
     #[track_caller]
     fn expect_keys(&self, count: usize) {
-        self.site.ctl(&self.inventory, &HEALTHY).expect(0).prints("can lose 1 more");
+        self.site.ctl(&self.inventory, &HEALTHY).expect(0).prints("can lose 1 node");
         for host in ["n1", "n2", "n3"] {
             assert_eq!(self.site.key_count(&self.inventory, host), count, "at {host}");
         }
@@ -67,7 +67,7 @@ impl Cluster {
         );
         self.ctl("start -n n3").expect(0);
 
-        let output = self.ctl("status").expect(12).prints("can lose 0 more");
+        let output = self.ctl("status").expect(12).prints("cannot lose another node");
         assert_eq!(output.suggested(), ["member rebuild n1"]);
         assert_eq!(output.stdout.matches("member rebuild").count(), 1);
         self.ctl("stop -n n3 --yes").expect(7);

@@ -107,7 +107,7 @@ fn status_is_correct_and_suggests_the_next_step() {
         "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=600m,mode=755 none /var/lib/paxos",
     );
     cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
-    cluster.ctl(&HEALTHY).expect(0).prints("3/3 up").prints("can lose 1 more");
+    cluster.ctl(&HEALTHY).expect(0).prints("3/3 up").prints("can lose 1 node");
 
     builds_differ_in_the_version(&cluster);
     unreadable_nodes_are_not_reported_as_down(&cluster);
@@ -146,7 +146,10 @@ fn unreadable_nodes_are_not_reported_as_down(cluster: &Cluster) {
     let began = Instant::now();
     let hasty = cluster.status_with(inventory, &["--timeout", "1s"]).expect(11);
     assert_within("`status --timeout 1s`", began.elapsed(), Duration::from_secs(5));
-    hasty.prints("unknown   0 of 3 nodes could be read").prints("unreadable").prints("scrape_from");
+    hasty
+        .prints("unknown state: 0 of 3 nodes could be read")
+        .prints("unreadable")
+        .prints("scrape_from");
     for (path, text) in configurations {
         fs::write(path, text).unwrap();
     }
@@ -176,7 +179,7 @@ fn unreadable_nodes_are_not_reported_as_down(cluster: &Cluster) {
     let one = text.replace("name = \"n2\"", &format!("name = \"n2\"\nssh = {{ {line} }}"));
     fs::write(&theirs, one).unwrap();
     let output = cluster.status_with(&theirs, &[]).expect(12);
-    output.prints("3/3 up").prints("1 node not readable from here").prints("n2 is alive, but");
+    output.prints("3/3 up").prints("1 node cannot be read from here").prints("n2 is alive, but");
 }
 
 fn dead_host_and_dead_node_get_different_hints(cluster: &Cluster) {
@@ -188,13 +191,13 @@ fn dead_host_and_dead_node_get_different_hints(cluster: &Cluster) {
     });
     assert_within("`status` with a dead host", began.elapsed(), Duration::from_secs(20));
     let output = output.expect(12).prints("unreachable").prints("check its power and network");
-    let output = output.prints(" member replace n");
+    let output = output.prints(" check --trust -n n4`").prints("`member replace`");
     assert!(!output.stdout.contains(" up`"), "{}", output.stdout);
     cluster.site.heal("n2");
     cluster.ctl(&HEALTHY).expect(0);
 
     cluster.kill("n2");
-    cluster.until(12, &["DOWN", "n2 is down", " start -n n2` starts it"]);
+    cluster.until(12, &["  down  ", "n2 is down", " start -n n2` starts it"]);
     cluster.ctl(&["start", "-n", "n2"]).expect(0);
     cluster.ctl(&HEALTHY).expect(0);
 }
@@ -205,7 +208,7 @@ fn read_only_disk_needs_more_than_a_start(cluster: &Cluster) {
     eventually("no file is open for writing", || {
         cluster.site.lab.output("n3", "mount -o remount,ro /var/lib/paxos").ok()
     });
-    cluster.until(12, &["DOWN", "/var/lib/paxos is read-only"]);
+    cluster.until(12, &["  down  ", "/var/lib/paxos is read-only"]);
     let output = cluster.ctl(&["status"]).never_prints("starts it");
     assert_eq!(output.stdout.matches(remedy).count(), 1, "{output:?}");
     cluster.on("n3", remedy);
@@ -279,7 +282,7 @@ fn stale_disk_is_reported(cluster: &Cluster) {
     cluster.kill("n2");
     cluster.on("n2", "cd /var/lib; mv paxos newer; mv older paxos");
     cluster.start("n2");
-    cluster.until(12, &["DOWN", "n2 does not count", STALE_DISK, "put that directory back"]);
+    cluster.until(12, &["  down  ", "n2 cannot start", STALE_DISK, "data directory back"]);
     cluster.site.kill_node("n2");
     cluster.on("n2", "cd /var/lib; mv paxos older; mv newer paxos");
     cluster.start("n2");

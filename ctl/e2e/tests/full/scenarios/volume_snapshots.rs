@@ -42,7 +42,7 @@ fn hosts_restored_from_staggered_snapshots_are_recovered_as_the_guide_says() {
         ctl(&format!("{command} --yes{}", if command == "recover" { &accept } else { "" }))
             .expect(0);
     }
-    site.ctl(inventory, &HEALTHY).expect(0).prints("can lose 1 more");
+    site.ctl(inventory, &HEALTHY).expect(0).prints("can lose 1 node");
     let counter: u64 = ctl("call GET counter").expect(0).stdout.trim().parse().unwrap();
     assert!(counter >= before_snapshots, "{counter} < {before_snapshots}");
     assert_eq!(ctl("call EXISTS later").stdout.trim(), "0");

@@ -82,7 +82,7 @@ const listItem = () => document.createElement("li");
 function showVerdict(verdict, word, meaning) {
   at("verdict").dataset.verdict = verdict;
   write(at("word"), capital(word));
-  writeWithCommands(at("meaning"), meaning);
+  writeWithCommands(at("meaning"), capital(meaning));
 }
 
 function showNode(element, node) {
@@ -104,6 +104,44 @@ function showNode(element, node) {
     writeWithTerms(row.querySelector("dt"), stat.name);
     write(row.querySelector("dd"), stat.text);
   });
+}
+
+function showProblem(element, problem) {
+  element.classList.toggle("is-warning", problem.is_warning);
+  writeWithCommands(element.querySelector(".cause"), problem.cause);
+  writeWithCommands(element.querySelector(".advice"), problem.advice ?? "");
+}
+
+function showService(element, service) {
+  element.dataset.state = service.state;
+  write(element.querySelector(".name"), service.name);
+  write(element.querySelector(".host"), `${service.role} on ${service.host}`);
+  write(element.querySelector(".state"), service.state_text);
+  writeWithCommands(element.querySelector(".detail"), service.detail);
+}
+
+// Lists the firing alerts with links to the runbook, or says why this node does not know them.
+function showAlerts({ alerts, services }) {
+  const element = at("alerts");
+  element.classList.toggle("is-firing", alerts?.length > 0);
+  if (alerts?.length > 0) {
+    if (element.textContent === `Firing: ${alerts.join(" ")}`) return;
+    const links = alerts.flatMap((name) => {
+      const link = document.createElement("a");
+      link.href = `/runbook#${encodeURIComponent(name)}`;
+      link.textContent = name;
+      return [" ", link];
+    });
+    element.replaceChildren("Firing:", ...links);
+  } else if (alerts) {
+    write(element, "No critical alert is firing.");
+  } else if (services.some(({ role }) => role === "monitor")) {
+    write(element, "Alerts are unknown, because this node cannot read the monitor.");
+  } else if (services.length > 0) {
+    write(element, "Alerts are unknown, because the inventory has no monitor.");
+  } else {
+    write(element, "This node knows of no gateway and no monitor, so the verdict covers only the nodes.");
+  }
 }
 
 // Returns one timeline section per leadership: the leader's name, and the start and end times.
@@ -189,8 +227,10 @@ function show(overview) {
   write(at("cluster"), `${overview.cluster}, seen from ${overview.seen_from}`);
   showVerdict(overview.verdict, overview.verdict, overview.meaning);
   fill(at("facts"), overview.facts, listItem, writeWithTerms);
-  at("next").hidden = overview.hints.length === 0;
-  fill(at("hints"), overview.hints, listItem, writeWithCommands);
+  at("next").hidden = overview.problems.length === 0;
+  fill(at("problems"), overview.problems, () => copyOf("problem"), showProblem);
+  fill(at("services"), overview.services, () => copyOf("service"), showService);
+  showAlerts(overview);
   fill(at("nodes"), overview.nodes, () => copyOf("node"), showNode);
   fill(at("graphs"), overview.graphs, () => copyOf("graph"), (element, graph) => {
     showGraph(element, graph, lineMinutes(overview), overview.graph_step_ms);

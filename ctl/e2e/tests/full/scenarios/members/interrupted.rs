@@ -25,6 +25,6 @@ fn pitfall_77_interrupted_addition_is_finished_by_the_same_command() {
     cluster.ctl(&add).expect(0).prints("No changes");
     assert_eq!(cluster.voters(), ["n1", "n2", "n3"]);
     assert_eq!(cluster.site.lab.processes("n3", "paxos-node").unwrap().len(), 1);
-    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
+    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
     cluster.ctl(&["debug", "audit"]).expect(0).prints("member add n3");
 }

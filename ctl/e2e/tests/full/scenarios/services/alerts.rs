@@ -57,7 +57,7 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     system.ctl("up --yes").expect(0).never_prints("s3cret").never_prints("restart the");
     let output = system.ctl("monitor test-alert").expect(4).prints("not delivered to webhook");
     output.prints("connection refused").prints("delivered to slack").never_prints("s3cret");
-    system.await_status(&["alerts do not reach webhook", "no heartbeat"]);
+    system.await_status(&["alerts do not reach webhook", "is not sending heartbeats"]);
     for command in ["status -o wide-json", "logs -n monitor", "check -n monitor"] {
         system.ctl(command).expect(0).never_prints("s3cret");
     }
@@ -135,7 +135,12 @@ fn with_custom_config(purpose: &str) -> Option<System> {
 fn failed_deliveries_with_a_custom_config_show_in_status_and_check() {
     let Some(system) = with_custom_config("undelivered") else { return };
     system.sh("n1", "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage");
-    system.await_status(&["alerts do not reach email", "failed deliveries", "connection refused"]);
+    system.await_degraded(&[
+        "nobody will be paged",
+        "alerts do not reach email",
+        "failed deliveries",
+        "connection refused",
+    ]);
     system.ctl("check -n monitor").prints("alert delivery is failing");
     system.ctl("monitor test-alert").expect(4).prints("not delivered to email");
 }
@@ -163,7 +168,7 @@ fn monitor_with_a_full_disk_is_not_ready() {
     system.write_inventory(&[1], &format!("{}data_dir = '{MONITOR_DISK}'", system.monitor("n1")));
     system.ctl("up --yes --allow=volatile-storage").expect(0);
     fill_disk(&system, "n1", MONITOR_DISK);
-    system.await_status(&["monitor: not ready", "the disk of /var/lib/metrics is full"]);
+    system.await_degraded(&["monitor is not ready", "the disk of /var/lib/metrics is full"]);
 }
 
 #[test]
@@ -173,11 +178,11 @@ fn gateway_partitioned_from_the_nodes_degrades_the_cluster() {
     system.write_inventory(&[1], &system.gateway("gw", "n2"));
     system.ctl("up --yes").expect(0);
     system.block("n2", 6379);
-    let words = ["degraded", "1 of 1 gateway cannot serve", "checks for a firewall"];
+    let words = ["degraded", "its gateway cannot serve clients", " check -n gw`"];
     system.site().until_status_shows(&system.releases.inventory, 12, &words);
     assert_ne!(system.ctl("status --wait healthy --timeout 3s").code, 0);
     system.unblock("n2");
     system.await_status(&["healthy"]);
     system.site().lab.power_off("n2").unwrap();
-    system.ctl("status").expect(0).prints("unreachable");
+    system.ctl("status").expect(12).prints("no gateway is responding").prints("unreachable");
 }

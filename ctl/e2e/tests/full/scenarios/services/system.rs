@@ -69,9 +69,16 @@ impl System {
         self.site().ctl(&self.releases.inventory, &Vec::from_iter(words.split(' ')))
     }
 
+    /// Waits until `status -o wide` reports a healthy cluster and contains all `words`.
     #[track_caller]
     pub(crate) fn await_status(&self, words: &[&str]) {
-        self.site().until_status_shows(&self.releases.inventory, 0, words);
+        self.site().until_shown(&self.releases.inventory, &["status", "-o", "wide"], 0, words);
+    }
+
+    /// Like [`System::await_status`], for a degraded cluster.
+    #[track_caller]
+    pub(crate) fn await_degraded(&self, words: &[&str]) {
+        self.site().until_shown(&self.releases.inventory, &["status", "-o", "wide"], 12, words);
     }
 
     pub(crate) fn sh(&self, host: &str, script: &str) -> String {

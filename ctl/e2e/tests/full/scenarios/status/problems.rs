@@ -104,7 +104,7 @@ fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
     // At this point only long values are rejected. A short value may still fit.
     cluster.write_until_rejected(100_000);
-    cluster.degraded("n2 had no memory for it").prints("writes are rejected").prints(" of 2.0 MiB");
+    cluster.degraded("n2 had no memory for it").prints("but rejects writes").prints(" of 2.0 MiB");
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.is_healthy_again();
     for bytes in [100_000, 10_000, 2_000] {
@@ -131,9 +131,9 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
     cluster.is_healthy_again();
     let output = eventually("the crashes are reported", || {
         crash();
-        cluster.degraded_now(" times in 5 minutes: ")
+        cluster.degraded_now(" times in 5 minutes\n")
     });
-    output.prints("n2 restarted ").prints(" logs -n n2`").prints("can lose 0 more");
+    output.prints("n2 restarted ").prints(" logs -n n2`").prints("cannot lose another node");
     // The repeated crashes must not prevent an operator from restarting the node, and that planned
     // restart resets the crash count.
     cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(0);
@@ -142,8 +142,8 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
 
 fn frozen_node_needs_a_restart(cluster: &Cluster) {
     kill_process(cluster.pid("n3"), Signal::STOP).unwrap();
-    let words = "n3 is running, but not responding: if it stays frozen, ";
-    let output = cluster.degraded(words).prints(" restart -n n3`");
+    let words = "n3 is running, but not responding";
+    let output = cluster.degraded(words).prints("if it stays frozen").prints(" restart -n n3`");
     assert!(!output.stdout.contains("unknown"), "{}", output.stdout);
     cluster.ctl(&["start", "-n", "n3"]).prints(words);
     cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(0);
@@ -210,7 +210,7 @@ fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str
         cluster.write_until_rejected(100_000);
         cluster.degraded_now("read-only: disks are full")
     });
-    output.prints("writes are rejected").prints(" call DEL KEY`").prints(state);
+    output.prints("but rejects writes").prints(" call DEL KEY`").prints(state);
     eventually("a deletion", || (cluster.ctl(&["call", "DEL", "gone"]).code == 0).then_some(()));
     eventually("a read", || cluster.ctl(&["call", "GET", "kept"]).stdout.find("precious"));
     cluster.on_all("rm /var/lib/paxos/filler*");
@@ -223,7 +223,7 @@ fn node_without_its_data_directory_is_replaced(cluster: &Cluster) {
     let pid = cluster.pid("n3");
     cluster.on("n3", "rm -r /var/lib/paxos/*");
     let output = cluster.degraded("the data directory of n3 is gone");
-    output.prints(" member rebuild n3`").prints("can lose 0 more");
+    output.prints(" member rebuild n3`").prints("cannot lose another node");
     let output = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
     crate::show(&output.stderr);
     output.prints("would not be able to start again").prints(" member rebuild n3`");

@@ -45,7 +45,7 @@ impl MonitoredSystem {
         );
         system.write_inventory(&[1, 2, 3], &tables);
         system.ctl("up --yes --allow=volatile-storage").expect(0);
-        system.await_status(&["scrapes all 5 targets"]);
+        system.await_status(&["scrapes 5 of 5 targets"]);
         until("the heartbeat arrives", || !inbox.at("/beat").is_empty());
         Some(MonitoredSystem { system, inbox })
     }
@@ -80,7 +80,7 @@ impl MonitoredSystem {
         assert_eq!(self.messages()[before..], [format!("firing critical {alert}")], "{scenario}");
         repair();
         await_message("resolved");
-        self.system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
+        self.system.await_status(&["scrapes 5 of 5 targets"]);
     }
 
     /// Powers off the hosts and drops their packets. A powered-off lab host would otherwise still

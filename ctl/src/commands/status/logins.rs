@@ -1,0 +1,85 @@
+//! The ssh connections that `paxosctl status` uses when HTTP is not enough.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use deploy::discovery::cluster_state;
+use deploy::remote::fleet::{Fleet, Member};
+use deploy::remote::ssh::{Destination, Session};
+use hosts::{Host, Inventory};
+use monitoring::sample::{Failure, Target};
+use monitoring::scrape::Fallback;
+use tokio::sync::Mutex;
+
+/// Timeout for sshd to accept a connection, which a running host does immediately.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay between ssh attempts, because sshd blocks clients that connect too often.
+pub(super) const SSH_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The result of an ssh login. A failure carries the time at which it occurred.
+type Login = Result<Member, (Instant, Failure)>;
+
+/// The ssh connections to the hosts. Each one is opened on first use.
+pub(super) struct Logins {
+    pub(super) inventory: Inventory,
+    /// Keyed by host id.
+    members: Mutex<BTreeMap<u32, Login>>,
+}
+
+/// Returns a function that reads a node's status over ssh. If a session stops responding, the next
+/// call logs in again.
+pub(super) fn ssh_fallback(logins: Arc<Logins>) -> Fallback {
+    Arc::new(move |target: Target| {
+        let logins = logins.clone();
+        Box::pin(async move {
+            let read = cluster_state::status_over_ssh(&logins.member(target.id).await?).await;
+            if matches!(read, Err(Failure::NoResponse(_))) {
+                logins.members.lock().await.remove(&target.id);
+            }
+            read
+        })
+    })
+}
+
+/// Opens an ssh session to a host. Errors are converted to the form that the status displays.
+pub(super) async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
+    let mut destination = Destination::of(inventory, host);
+    // Connecting through a jump host takes longer because it includes the login there, so use the
+    // short timeout only without a jump host.
+    let ssh = &mut destination.ssh;
+    if ssh.jump.is_empty() {
+        ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_TIMEOUT);
+    }
+    // Log in from a separate task, so that a poll timeout does not cancel the login while the user
+    // is typing a password.
+    tokio::spawn(async move { Session::connect(&destination).await })
+        .await
+        .map_err(|ended| Failure::NoResponse(ended.to_string()))?
+        .map(|session| Member { host: Arc::new(host.clone()), session })
+        .map_err(|error| cluster_state::classify_login_failure(&error))
+}
+
+impl Logins {
+    /// Starts with the connections that `fleet` already has.
+    pub(super) fn new(inventory: &Inventory, fleet: &Fleet) -> Logins {
+        let members = fleet.members.iter().map(|member| (member.host.id, Ok(member.clone())));
+        Logins { inventory: inventory.clone(), members: Mutex::new(members.collect()) }
+    }
+
+    /// Returns the connection to a host, logging in if necessary. A recent failure is not retried.
+    pub(super) async fn member(&self, id: u32) -> Result<Member, Failure> {
+        match self.members.lock().await.get(&id) {
+            Some(Ok(member)) => return Ok(member.clone()),
+            Some(Err((failed_at, failure))) if failed_at.elapsed() < SSH_RETRY_DELAY => {
+                return Err(failure.clone());
+            }
+            _ => {}
+        }
+        let host = self.inventory.host_by_id(id).expect("each target is a host in the inventory");
+        let connected =
+            log_in(&self.inventory, host).await.map_err(|failure| (Instant::now(), failure));
+        self.members.lock().await.insert(id, connected.clone());
+        connected.map_err(|(_, failure)| failure)
+    }
+}

@@ -1,0 +1,240 @@
+//! Observes a cluster for the health model: over HTTP where possible, and over ssh otherwise.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::messages::{Command, Verb, message};
+use deploy::discovery::facts::{self, AllFacts, Facts};
+use deploy::discovery::start_failure::StartFailure;
+use deploy::discovery::unfinished;
+use deploy::plan::lost_cluster;
+use deploy::remote::diagnosis;
+use deploy::remote::fleet::Fleet;
+use deploy::remote::route::{Port, Routes};
+use hosts::{Host, Inventory};
+use monitoring::health::{
+    self, ClusterStatus, Expectations, Health, Observations, Problem, Row, Severity, State,
+};
+use monitoring::sample::{Failure, Sample, ServiceSample, Target};
+use monitoring::scrape::{self, Deadlines, Fallback};
+use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+
+use super::logins::{Logins, ssh_fallback};
+use super::{READ_TIMEOUT, crashes, services};
+
+/// Stop polling this long before the command's deadline, to leave time to show the result.
+const OUTPUT_MARGIN: Duration = Duration::from_millis(200);
+
+/// Polls all hosts concurrently. The ssh sessions to the nodes stay open between polls.
+pub struct StatusReader {
+    targets: Vec<Target>,
+    expectations: Expectations,
+    /// `None` if ssh is disabled.
+    fallback: Option<Fallback>,
+    logins: Arc<Logins>,
+}
+
+impl StatusReader {
+    /// Creates a reader for all hosts in the inventory. `with_ssh` enables the ssh fallback for
+    /// hosts that are unreachable over HTTP.
+    pub async fn new(inventory: &Inventory, with_ssh: bool) -> StatusReader {
+        StatusReader::create(inventory, with_ssh, &Fleet::default()).await
+    }
+
+    /// Creates a reader that reuses a command's connections to the nodes.
+    pub async fn with_fleet(inventory: &Inventory, fleet: &Fleet) -> StatusReader {
+        StatusReader::create(inventory, true, fleet).await
+    }
+
+    async fn create(inventory: &Inventory, with_ssh: bool, fleet: &Fleet) -> StatusReader {
+        let routes = Routes::find(inventory, Port::Http).await;
+        let target = |host: &Host| Target {
+            node: host.name.clone(),
+            id: host.id,
+            host: host.address.clone(),
+            http: routes.to(host),
+        };
+        let logins = Arc::new(Logins::new(inventory, fleet));
+        StatusReader {
+            targets: inventory.hosts.iter().map(target).collect(),
+            expectations: Expectations {
+                cluster: inventory.cluster.name.clone(),
+                max_lag_slots: inventory.guard.max_lag_slots,
+                voters: inventory.voters().map(|host| host.id).collect(),
+            },
+            fallback: with_ssh.then(|| ssh_fallback(logins.clone())),
+            logins,
+        }
+    }
+
+    pub(super) fn inventory(&self) -> &Inventory {
+        &self.logins.inventory
+    }
+
+    /// Polls all nodes. Returns one result per host, in inventory order.
+    pub async fn samples(&self) -> Vec<Sample> {
+        scrape::scrape_all(&self.targets, Deadlines::within(READ_TIMEOUT), self.fallback.clone())
+            .await
+    }
+
+    /// Polls all hosts once, with the timeout `within`, and returns the cluster's health.
+    pub async fn read(&self, within: Duration) -> ClusterStatus {
+        self.evaluate(&self.observe(within).await)
+    }
+
+    pub(super) async fn observe(&self, within: Duration) -> Observations {
+        let (nodes, services) =
+            tokio::join!(self.observe_nodes(within), self.read_services(within));
+        Observations { services, ..nodes }
+    }
+
+    pub(super) async fn read_services(&self, within: Duration) -> Vec<ServiceSample> {
+        let with_ssh = self.fallback.is_some();
+        services::read(self.inventory(), with_ssh, within.saturating_sub(OUTPUT_MARGIN)).await
+    }
+
+    pub(super) fn evaluate(&self, observations: &Observations) -> ClusterStatus {
+        let mut observations = observations.clone();
+        let outdated = services::find_outdated(self.inventory(), &observations);
+        observations.from_hosts.extend(outdated);
+        health::evaluate(&observations, &self.expectations)
+    }
+
+    /// Polls the nodes, and looks for the causes of their problems on their hosts. The services
+    /// are marked as not checked.
+    pub(super) async fn observe_nodes(&self, within: Duration) -> Observations {
+        let (inventory, within) = (self.inventory(), within.saturating_sub(OUTPUT_MARGIN));
+        let (limits, deadline) = (Deadlines::within(within), Instant::now() + within);
+        let mut nodes = scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await;
+        // What the nodes say about themselves determines which hosts are worth inspecting.
+        let preliminary = health::evaluate(&nodes.clone().into(), &self.expectations);
+        let ((mut from_hosts, facts), unfinished) = tokio::join!(
+            self.inspect_hosts(&nodes, preliminary.verdict, deadline),
+            timeout_at(deadline.into(), self.find_unfinished_command(&preliminary.rows))
+        );
+        let lost_data = lost_cluster::advice(inventory.hosts.len(), &facts)
+            .or_else(|| lost_cluster::advice_for_majority(inventory, &facts))
+            .filter(|_| preliminary.leader.is_none());
+        from_hosts.extend(unfinished.ok().flatten().or(lost_data));
+        if inventory.backup.is_some() && preliminary.backup.is_none() && !preliminary.partial {
+            let cause = "the inventory has [backup], but no host is sending backups";
+            let advice = message!(Command::from(Verb::Up), " sets them up");
+            from_hosts.push(Problem::new(Severity::Warning, cause).advise(advice));
+        }
+        for sample in &mut nodes {
+            let is_stopped =
+                facts.get(&sample.target.id).is_some_and(|it| it.supervisor.is_stopped);
+            if is_stopped && matches!(sample.outcome, Err(Failure::Stopped(_))) {
+                sample.outcome = Err(Failure::StoppedByOperator);
+            }
+        }
+        from_hosts.splice(0..0, crashes::mark_crashing_nodes(inventory, &mut nodes, facts));
+        Observations { nodes, from_hosts, services: services::not_checked(inventory) }
+    }
+
+    /// Inspects hosts over ssh, and returns their problems along with their observed state. A host
+    /// is inspected if its node requests a check, or if the node is down or frozen. A running node
+    /// reports a modified binary itself. If the cluster is unavailable, hosts with running nodes
+    /// are inspected too, because those nodes may be between two crashes.
+    ///
+    /// Hosts are chosen by their own poll result rather than by their status table row, because the
+    /// row also depends on other hosts, which may be compromised.
+    async fn inspect_hosts(
+        &self,
+        samples: &[Sample],
+        verdict: Health,
+        deadline: Instant,
+    ) -> (Vec<Problem>, AllFacts) {
+        use Failure::{LoginFailed, NoResponse, Unreachable};
+        let needs_inspection = |sample: &&Sample| match &sample.outcome {
+            Ok(reading) => reading.status.needs_host_check || verdict == Health::Unavailable,
+            // Do not retry a host to which ssh has just failed.
+            Err(failure) => !matches!(failure, NoResponse(_) | Unreachable(_) | LoginFailed(_)),
+        };
+        let mut reads = JoinSet::new();
+        for sample in samples.iter().filter(needs_inspection).filter(|_| self.fallback.is_some()) {
+            let (id, logins) = (sample.target.id, self.logins.clone());
+            let read = async move { facts::read(&logins.member(id).await.ok()?).await.ok() };
+            reads.spawn(async move { (id, timeout_at(deadline.into(), read).await) });
+        }
+        let (mut facts, mut timed_out) = (AllFacts::new(), Vec::new());
+        for (id, outcome) in reads.join_all().await {
+            match outcome {
+                Ok(found) => facts.extend(found.map(|found| (id, found))),
+                Err(_) => timed_out.push(id),
+            }
+        }
+
+        let mut problems = Vec::new();
+        for (host, sample) in self.inventory().hosts.iter().zip(samples) {
+            let name = &host.name;
+            let warning = |cause: String| Problem::new(Severity::Warning, cause).about(name);
+            if let Some(found) = facts.get(&host.id) {
+                problems.extend(host_problems(host, found, sample.outcome.is_err()));
+                continue;
+            }
+            // A slow host can use up the shared deadline before this host is checked.
+            if timed_out.contains(&host.id) {
+                let cause = format!("ran out of time to check the node binary on {name}");
+                problems.push(
+                    warning(cause).advise(message!(Verb::Status.with("-o wide"), " checks it")),
+                );
+            }
+            if sample.outcome.as_ref().is_ok_and(|reading| reading.status.needs_host_check) {
+                let cause = format!("the files of {name} are corrupt or unsafe");
+                problems.push(warning(cause).advise(message!(Verb::Check.on(name), " shows why")));
+            }
+        }
+        (problems, facts)
+    }
+
+    /// Reports an interrupted `restore`, `up`, `member replace` or `rollback` that explains the
+    /// node states in `rows`.
+    async fn find_unfinished_command(&self, rows: &[Row]) -> Option<Problem> {
+        // The records of an interrupted command are on the hosts and can only be read over ssh.
+        self.fallback.as_ref()?;
+        let has_drift = rows.iter().any(|row| row.version_drift);
+        for (host, row) in self.inventory().hosts.iter().zip(rows) {
+            let is_down = row.state == State::Down;
+            let has_other_role =
+                row.state == State::NonMember || row.state == State::Learner && host.is_voter();
+            let may_roll_back = has_drift && row.via.is_some();
+            if !(is_down || has_other_role || may_roll_back) {
+                continue;
+            }
+            let Ok(member) = self.logins.member(host.id).await else { continue };
+            if is_down && let Ok(Some(problem)) = unfinished::restore(&member).await {
+                return Some(problem);
+            }
+            if is_down && let Ok(Some(problem)) = unfinished::up(&member).await {
+                return Some(problem);
+            }
+            // A node that is down may be the new member of an interrupted `member replace` that had
+            // not started it yet.
+            if (is_down || has_other_role)
+                && let Ok(Some(problem)) = unfinished::replacement(&member).await
+            {
+                return Some(problem);
+            }
+            if may_roll_back && let Ok(Some(problem)) = unfinished::rollback(&member).await {
+                return Some(problem);
+            }
+        }
+        None
+    }
+}
+
+/// Returns the problems that a host's `facts` reveal. A running node reports its own problems, so
+/// a failed start is only considered if the node `is_unread`. The presence of a process does not
+/// mean that the start succeeded, because the host keeps restarting a failing node.
+pub(super) fn host_problems(host: &Host, facts: &Facts, is_unread: bool) -> Vec<Problem> {
+    let failure = StartFailure::of(host, facts).filter(|_| is_unread);
+    let mut problems = Vec::from_iter(failure.iter().map(|it| it.problem(host, facts)));
+    // Any other failed start is the cause of the directory problems, or repeats one of them.
+    if failure.is_none_or(|it| matches!(it, StartFailure::Installation { .. })) {
+        problems.extend(facts.problems.iter().map(|it| diagnosis::of(host, it).into_problem()));
+    }
+    problems.extend(facts.modification_warning(&host.name));
+    problems
+}

@@ -1,0 +1,260 @@
+//! How the gateways and the monitor affect the cluster's health.
+//!
+//! They can only turn *healthy* into *degraded*: the store keeps serving without them. A service
+//! that this view cannot check does not change the verdict, and the headline says so.
+
+use api::format::{pluralize, sanitize_word, summarize_names};
+use api::messages::{Command, Verb, message};
+use api::service::{AlertStatus, Role, Status};
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use super::problem::{Problem, Relation, Severity};
+use super::view::View;
+use crate::sample::{Failure, ServiceSample};
+
+/// The gateways and the monitor, in inventory order.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Services(pub Vec<ServiceSample>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceState {
+    Ready,
+    #[serde(rename = "not ready")]
+    NotReady,
+    /// The process is running, but does not return its status.
+    #[serde(rename = "no answer")]
+    NoResponse,
+    Down,
+    Unreachable,
+    /// This view could not determine the state.
+    Unknown,
+}
+
+impl ServiceSample {
+    pub fn status(&self) -> Option<&Status> {
+        self.outcome.as_ref().ok()
+    }
+
+    pub fn state(&self) -> ServiceState {
+        use Failure::{ConnectionRefused, NotInstalled, Stopped, StoppedByOperator};
+        match &self.outcome {
+            Ok(status) if status.problem.is_none() => ServiceState::Ready,
+            Ok(_) => ServiceState::NotReady,
+            Err(Failure::Frozen(_)) => ServiceState::NoResponse,
+            Err(Stopped(_) | StoppedByOperator | NotInstalled | ConnectionRefused(_)) => {
+                ServiceState::Down
+            }
+            Err(Failure::Unreachable(_)) => ServiceState::Unreachable,
+            Err(_) => ServiceState::Unknown,
+        }
+    }
+
+    /// Returns whether the host is up, but the service does not work.
+    fn is_broken(&self) -> bool {
+        use ServiceState::{Down, NoResponse, NotReady};
+        matches!(self.state(), NotReady | NoResponse | Down)
+    }
+
+    /// Returns whether the host appears to be powered off or frozen.
+    fn is_off(&self) -> bool {
+        matches!(self.outcome, Err(Failure::Unreachable(_) | Failure::NoResponse(_)))
+    }
+}
+
+impl Services {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn gateways(&self) -> impl Iterator<Item = &ServiceSample> + Clone {
+        self.0.iter().filter(|service| service.role == Role::Gateway)
+    }
+
+    pub fn monitor(&self) -> Option<&ServiceSample> {
+        self.0.iter().find(|service| service.role == Role::Monitor)
+    }
+
+    /// Returns the monitor's alerting status, or `None` if this view could not read it.
+    pub fn alerts(&self) -> Option<&AlertStatus> {
+        self.monitor()?.status()?.alerts.as_ref()
+    }
+
+    /// Returns how much it matters that the status of `service` could not be read. A gateway's
+    /// machine also runs its clients, so nobody is affected if it is off. But if all gateways are
+    /// off, that is unlikely to be intentional.
+    pub(super) fn severity_of(&self, service: &ServiceSample) -> Severity {
+        let is_needed = service.role == Role::Monitor || self.gateways().all(ServiceSample::is_off);
+        match service.is_broken() || (service.is_off() && is_needed) {
+            true => Severity::Degrades,
+            false => Severity::Warning,
+        }
+    }
+
+    /// Returns the headline's clause about gateways that fail their clients.
+    pub(super) fn gateway_impact(&self) -> Option<String> {
+        let count = self.gateways().count();
+        match self.gateways().filter(|gateway| gateway.is_broken()).count() {
+            0 if count == 0 || !self.gateways().all(ServiceSample::is_off) => None,
+            0 => Some("no gateway is responding".to_owned()),
+            _ if count == 1 => Some("its gateway cannot serve clients".to_owned()),
+            broken => Some(format!("{broken} of {count} gateways cannot serve clients")),
+        }
+    }
+
+    /// Returns the headline's clause about a monitor that would not report an outage.
+    pub(super) fn monitor_impact(&self) -> Option<&'static str> {
+        let monitor = self.monitor()?;
+        if monitor.state() == ServiceState::NotReady {
+            Some("its monitor is not working")
+        } else if monitor.is_broken() || monitor.is_off() || self.alerts().is_some_and(reach_nobody)
+        {
+            Some("nobody will be paged")
+        } else {
+            None
+        }
+    }
+
+    /// Names the services whose state is unknown to this view, such as `2 gateways and the monitor`.
+    pub(super) fn unchecked(&self) -> Option<String> {
+        let is_unchecked =
+            |it: &&ServiceSample| it.outcome.is_err() && self.severity_of(it) == Severity::Warning;
+        let mut parts = Vec::new();
+        if let count @ 1.. = self.gateways().filter(is_unchecked).count() {
+            parts.push(pluralize(count, "gateway"));
+        }
+        parts.extend(self.monitor().filter(is_unchecked).map(|_| "monitor".to_owned()));
+        (!parts.is_empty()).then(|| parts.join(" and "))
+    }
+
+    /// Returns the problems that running services report. Their strings are untrusted, so they are
+    /// truncated.
+    pub(super) fn problems(&self, view: &View<'_>) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for service in &self.0 {
+            let (name, Some(status)) = (&service.name, service.status()) else { continue };
+            let mut found = match service.role {
+                Role::Gateway => gateway_problems(name, status, view),
+                Role::Monitor => monitor_problems(name, status),
+            };
+            if view.statuses.iter().all(|node| node.version_and_build() != status.release) {
+                let cause = format!("{name} runs a different release than the nodes");
+                let problem = Problem::new(Severity::Warning, cause).related(Relation::NeedsLeader);
+                found.push(problem.advise(message!(Verb::Up.on(name), " upgrades it")));
+            }
+            problems.extend(found.into_iter().map(|problem| problem.about(name)));
+        }
+        problems
+    }
+}
+
+/// Returns whether every receiver failed its most recent delivery.
+fn reach_nobody(alerts: &AlertStatus) -> bool {
+    !alerts.failing.is_empty() && alerts.receivers.iter().all(|it| alerts.failing.contains(it))
+}
+
+fn gateway_problems(name: &str, status: &Status, view: &View<'_>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if let Some(why) = &status.problem {
+        let cause = format!("the nodes are serving requests, but {name} is not ready: {why:.200}");
+        let problem = Problem::new(Severity::Degrades, cause).related(Relation::NeedsLeader);
+        problems.push(problem.advise(message!(Verb::Check.on(name), " tests its connections")));
+    }
+    let members = view.configuration.members.iter();
+    for node in members.filter(|member| status.lossy_nodes.contains(&member.client)) {
+        let cause = format!("{name} is avoiding {:.60} because of packet loss", node.name);
+        let problem = Problem::new(Severity::Warning, cause);
+        problems.push(problem.advise("check the network between them"));
+    }
+    let old = Vec::from_iter(status.draining().iter().take(3).map(|process| process.describe()));
+    if !old.is_empty() {
+        let cause = format!("{name} is still draining: {}", old.join("; "));
+        problems.push(Problem::new(Severity::Warning, cause).advise(message!(
+            "an old process exits when its last client disconnects. ",
+            Verb::Restart.on(name),
+            " closes all connections now"
+        )));
+    }
+    problems
+}
+
+fn monitor_problems(name: &str, status: &Status) -> Vec<Problem> {
+    let details = || message!(Verb::Logs.on(name), " has the details");
+    let mut problems = Vec::new();
+    if let Some(why) = &status.problem {
+        let cause = format!("{name} is not ready: {why:.200}");
+        problems.push(Problem::new(Severity::Degrades, cause).advise(details()));
+    } else if status.down_target_count > 0 {
+        let targets = summarize_names(&status.down_targets, status.down_target_count);
+        let problem =
+            Problem::new(Severity::Warning, format!("{name} is not scraping {targets:.200}"));
+        problems.push(problem.related(Relation::Echo).advise(message!(
+            "a new target takes a few seconds. If this persists, ",
+            Verb::Check.on(name),
+            " tests its connections"
+        )));
+    }
+    if let Some(why) = &status.dashboard_problem {
+        problems.push(Problem::new(Severity::Warning, format!("{why:.300}")).advise(details()));
+    }
+    match &status.alerts {
+        Some(alerts) => problems.extend(alerting_problems(name, alerts)),
+        None => {
+            let cause = format!(
+                "{name} runs release 0.2, which sends no alerts to the receivers in \
+                 [monitoring.alerts]"
+            );
+            let advice = message!(Verb::Up.on(name), " upgrades it");
+            problems.push(Problem::new(Severity::Warning, cause).advise(advice));
+        }
+    }
+    problems
+}
+
+fn alerting_problems(name: &str, alerts: &AlertStatus) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if !alerts.failing.is_empty() {
+        let receivers = summarize_names(&alerts.failing, alerts.failing.len());
+        let error = alerts.last_error.as_deref().unwrap_or("the receiver does not accept them");
+        let severity = if reach_nobody(alerts) { Severity::Degrades } else { Severity::Warning };
+        let cause = format!("alerts do not reach {receivers:.100}: {error:.300}");
+        let advice = message!("fix this, then run ", Command::from(Verb::TestAlert));
+        problems.push(Problem::new(severity, cause).advise(advice));
+    }
+    if let Some(why) = &alerts.heartbeat_problem {
+        let cause = format!("{name} is not sending heartbeats: {why:.200}");
+        problems.push(Problem::new(Severity::Warning, cause));
+    }
+    if let Some(names) = firing(alerts) {
+        let problem = Problem::new(Severity::Degrades, format!("the monitor is firing {names}"));
+        problems.push(problem.related(Relation::Echo).advise(message!(
+            "an alert clears about a minute after its cause is fixed. ",
+            Command::from(Verb::MonitorPage),
+            " opens the status page, which links to the runbook"
+        )));
+    }
+    problems
+}
+
+/// Lists the critical alerts that are firing, if there are any.
+pub(super) fn firing(alerts: &AlertStatus) -> Option<String> {
+    let names = alerts.critical.iter().map(|alert| sanitize_word(&format!("{alert:.60}")));
+    (!alerts.critical.is_empty()).then(|| summarize_names(names, alerts.critical.len()))
+}
+
+impl Serialize for Services {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|service| {
+            // `error` explains why the state is not known.
+            let is_unknown = service.state() >= ServiceState::Unreachable;
+            json!({
+                "name": service.name,
+                "kind": service.role,
+                "state": service.state(),
+                "status": service.status(),
+                "error": service.outcome.as_ref().err().filter(|_| is_unknown).map(Failure::to_string),
+            })
+        }))
+    }
+}
