@@ -301,7 +301,7 @@ fn a_host_that_lost_its_deploy_dir_is_reinstalled() {
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true).unwrap_err();
     world.of(1).files.insert("inventory.toml".to_owned(), digest::of_bytes(b""));
-    assert!(text(&world.plan().unwrap()).contains("3 hosts to update, 0 hosts to add"));
+    assert!(text(&world.plan().unwrap()).contains("3 hosts to update, 0 nodes to restart"));
 }
 
 #[test]

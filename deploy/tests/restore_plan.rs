@@ -252,7 +252,7 @@ fn recover_installs_the_binary_that_reads_a_disk() {
     for found in world.facts.values_mut() {
         found.data_volume = deploy::protocol::Volume::Same;
     }
-    assert_plan_rejected(&world, &["holds no data"], "`paxosctl recover`");
+    assert_plan_rejected(&world, &["holds no data"], "Then `recover` starts");
     insta::assert_snapshot!(read_disks(&world).unwrap().lines().join("\n"), @r"
     + n3  copy release aaaaaaaaaaaa (1.0 MiB)
     ~ n3  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
