@@ -1,10 +1,10 @@
 //! A Redis client for machines without redis-cli. It tries the nodes in order, and follows a
 //! redirect (the `redirect` setting) only to an address in the inventory.
 
-use deploy::discovery::preflight::{self, Obstacle};
 use std::time::Duration;
 
 use api::format::sanitize_text;
+use deploy::discovery::preflight::{self, Obstacle};
 use redis_client::resp::Reply;
 use redis_client::{
     Connection, ConnectionError, REDIRECTS_MAX, Target, error_code_of, find_redirect,

@@ -116,7 +116,8 @@ impl Services {
         }
     }
 
-    /// Names the services whose state is unknown to this view, such as `2 gateways and the monitor`.
+    /// Returns the headline's note about services whose state is unknown to this view, such as
+    /// `2 gateways and monitor not checked`.
     pub(super) fn unchecked(&self) -> Option<String> {
         let is_unchecked =
             |it: &&ServiceSample| it.outcome.is_err() && self.severity_of(it) == Severity::Warning;
@@ -125,7 +126,11 @@ impl Services {
             parts.push(pluralize(count, "gateway"));
         }
         parts.extend(self.monitor().filter(is_unchecked).map(|_| "monitor".to_owned()));
-        (!parts.is_empty()).then(|| parts.join(" and "))
+        let state = match self.0.iter().filter(is_unchecked).all(ServiceSample::is_off) {
+            true => "unreachable",
+            false => "not checked",
+        };
+        (!parts.is_empty()).then(|| format!("{} {state}", parts.join(" and ")))
     }
 
     /// Returns the problems that running services report. Their strings are untrusted, so they are
@@ -149,9 +154,10 @@ impl Services {
     }
 }
 
-/// Returns whether every receiver failed its most recent delivery.
+/// Returns whether no receiver is known to work. A custom Alertmanager configuration is listed as
+/// one receiver, but its failures are listed by integration, so the names cannot be compared.
 fn reach_nobody(alerts: &AlertStatus) -> bool {
-    !alerts.failing.is_empty() && alerts.receivers.iter().all(|it| alerts.failing.contains(it))
+    !alerts.failing.is_empty() && alerts.failing.len() >= alerts.receivers.len()
 }
 
 fn gateway_problems(name: &str, status: &Status, view: &View<'_>) -> Vec<Problem> {

@@ -43,7 +43,7 @@ impl ClusterStatus {
             text += &format!(", and {impact}");
         }
         if let Some(unchecked) = self.services.unchecked() {
-            text += &format!(" ({unchecked} not checked)");
+            text += &format!(" ({unchecked})");
         }
         text
     }
