@@ -179,10 +179,11 @@ pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u
     let mut meaning = format!("{}.", cluster_status.explanation());
     if let Some(cause) = seen_from.and_then(|status| status.isolation.clone()) {
         meaning = "This node is isolated: it cannot reach any other node.".to_owned();
-        // Show the isolation first only if the cluster's health is unknown. If the other nodes are
-        // known to be down, starting them is more urgent.
-        let index = if cluster_status.verdict == Health::Unknown { 0 } else { problems.len() };
-        problems.insert(index, Problem { cause, advice: None, is_warning: false });
+        // If the other nodes are known to be down, the isolation is only a consequence.
+        let mut others = cluster_status.rows.iter().filter(|row| row.id != own_id);
+        if !others.all(|row| row.state == State::Down) {
+            problems.insert(0, Problem { cause, advice: None, is_warning: false });
+        }
     }
     let events = timeline::merge(&statuses, own_id).into_iter().map(TimelineEvent::from).collect();
     Overview {

@@ -173,8 +173,9 @@ fn cluster_endpoint_shows_an_isolated_node() {
         head.starts_with("HTTP/1.1 200 ")
     });
     assert_eq!(overview["verdict"], "unavailable", "{overview}");
-    let problems = overview["problems"].as_array().unwrap();
-    assert_eq!(problems.last().unwrap()["cause"], "this node is isolated", "{overview}");
+    let causes: Vec<&Value> =
+        overview["problems"].as_array().unwrap().iter().map(|problem| &problem["cause"]).collect();
+    assert_eq!(causes, ["n2 and n3 are down"], "the isolation is only a consequence");
     let states: Vec<&Value> =
         overview["nodes"].as_array().unwrap().iter().map(|node| &node["state"]).collect();
     assert_eq!(states, ["follower", "down", "down"], "{overview}");
