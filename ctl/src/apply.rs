@@ -19,7 +19,7 @@ use deploy::remote::audit;
 use deploy::remote::fleet::{Fleet, in_parallel};
 use deploy::remote::lock::{self, Holder};
 use deploy::{execute, role};
-use hosts::{Host, Inventory};
+use hosts::{Host, Inventory, Role};
 use serde_json::json;
 
 pub use self::applied::Applied;
@@ -115,7 +115,11 @@ pub async fn apply<'a>(
     // departed service.
     if matches!(request.operation, Operation::Up { .. } | Operation::Reload | Operation::Member(_))
     {
-        for warning in departed::read_warnings(request.desired.inventory, nodes).await {
+        let warnings = departed::read_warnings(request.desired.inventory, nodes).await;
+        if warnings.iter().any(|(role, _)| *role == Role::Monitor) {
+            ensure_new_monitor_is_reachable(request.desired.inventory).await?;
+        }
+        for (_, warning) in warnings {
             context.ui.warn(context.ui.complete_hint(&warning.to_string()));
         }
     }
@@ -133,6 +137,15 @@ pub async fn apply<'a>(
     driver.request.desired.inventory = &inventory;
     driver.run_stage(Stage::Services, &mut applied).await?;
     Ok(applied)
+}
+
+/// Fails if the monitor has moved to a host that cannot be reached. The nodes would deny the
+/// previous monitor access to their metrics, and nothing would replace it.
+async fn ensure_new_monitor_is_reachable(inventory: &Inventory) -> Result<()> {
+    let Some(host) = inventory.monitor_host() else { return Ok(()) };
+    role::report::connect(inventory, host).await.map(drop).map_err(|error| {
+        error.and_hint("nothing was changed, so that the previous monitor keeps working")
+    })
 }
 
 /// Returns the inventory used to configure services. Hosts that are not in the cluster's current

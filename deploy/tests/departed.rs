@@ -14,7 +14,7 @@ fn warnings(services: &str, saved: &[&str]) -> String {
     let current = hosts::parse(&inventory(services), "demo.toml", "/tmp".as_ref()).unwrap();
     let texts = Vec::from_iter(saved.iter().map(|services| inventory(services)));
     let copies = Vec::from_iter(current.hosts.iter().zip(texts.iter().map(String::as_str)));
-    String::from_iter(departed::warnings(&current, &copies).iter().map(|it| format!("{it}\n")))
+    String::from_iter(departed::warnings(&current, &copies).iter().map(|(_, it)| format!("{it}\n")))
 }
 
 #[test]

@@ -17,6 +17,7 @@
 mod backups;
 mod cluster;
 mod findings;
+pub mod membership;
 mod problem;
 mod services;
 mod text;

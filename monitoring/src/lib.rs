@@ -4,7 +4,7 @@
 //!   output.
 //! - [`scrape`]: fetches the status of all nodes with [`http`]. [`sample`]: the result for one
 //!   node.
-//! - [`health`]: evaluates cluster health. [`membership`]: compares the members with the inventory.
+//! - [`health`]: evaluates cluster health.
 //! - [`overview`]: the data for the status page. [`timeline`], [`graphs`]: the last hour of
 //!   history.
 //! - [`monitor`]: runs Prometheus and Grafana on the operator's machine.
@@ -16,7 +16,6 @@ pub mod graphs;
 pub mod health;
 pub mod http;
 pub mod logging;
-pub mod membership;
 pub mod metrics;
 pub mod monitor;
 pub mod overview;

@@ -464,8 +464,10 @@ golden! {
 
 #[test]
 fn new_host_replaces_the_lost_one_instead_of_being_added() {
-    let new_host_states: [(fn(String) -> Failure, _); 2] =
-        [(Failure::LoginFailed, "check --trust -n n4"), (Failure::Stopped, "member replace n3 n4")];
+    let new_host_states = [
+        (Failure::LoginFailed as fn(_) -> _, "check --trust -n n4"),
+        (Failure::Stopped, "member replace n3 n4"),
+    ];
     for (failure, command) in new_host_states {
         let mut samples = cluster(4);
         (1..=4).for_each(|id| _ = status(&mut samples, id).configuration.members.pop());

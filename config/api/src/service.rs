@@ -123,6 +123,14 @@ pub struct Access {
     pub receivers: Receivers,
 }
 
+impl Access {
+    /// Returns whether a monitor sends alerts anywhere, not counting a custom Alertmanager
+    /// configuration.
+    pub fn has_receivers(&self) -> bool {
+        !self.alertmanagers.is_empty() || !self.receivers.integrations().is_empty()
+    }
+}
+
 /// The `/status` response of a gateway or monitor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -83,6 +83,7 @@ impl Sshd {
     pub fn destination(&self) -> Destination {
         Destination {
             name: "n1".to_owned(),
+            role: hosts::Role::Node,
             address: "127.0.0.1".to_owned(),
             ssh: Ssh {
                 user: None,

@@ -112,16 +112,24 @@ impl<'a> Applied<'a> {
         if self.audit_id.is_none() && !self.plan.is_empty() && !context.is_json() {
             context.ui.say("dry run: nothing was changed");
         }
-        let postponed = Vec::from_iter(self.postponed.values().flatten());
-        let what_was_done = match postponed.len() {
+        let mut left_out = Vec::from_iter(self.postponed.values().flatten().cloned());
+        left_out.extend(
+            self.failed_services.iter().filter_map(|it| it.host.as_deref().map(String::from)),
+        );
+        let what_was_done = match left_out.len() {
             0 => command.to_string(),
-            count => format!("{command}, except on {}", summarize_names(&postponed, count)),
+            count => format!("{command}, except on {}", summarize_names(&left_out, count)),
         };
         let should_suggest_next_step = context.report(
             &what_was_done,
             self.audit_id.as_deref(),
             merge(self.json(context), extra_json),
         );
+        let is_complete = self.postponed_upgrades.is_empty() && self.failed_services.is_empty();
+        if self.audit_id.is_none() && self.has_changed_services && is_complete && !context.is_json()
+        {
+            context.ui.say(format!("{what_was_done}: done"));
+        }
         if !self.postponed_upgrades.is_empty() {
             // The error from `into_result` has the next command.
             return false;

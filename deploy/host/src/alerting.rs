@@ -9,9 +9,10 @@ use crate::account::Account;
 use crate::failure::Result;
 use crate::files::real_path;
 use crate::protocol::{
-    ChangeReceivers, CheckAlertmanagerConfig, ConfigVerdict, Output, Secret, SecretsChange,
+    ChangeReceivers, CheckAlertmanagerConfig, ConfigVerdict, MONITOR_ACCOUNT, Output, Secret,
+    SecretsChange,
 };
-use crate::site::{MONITOR_ACCOUNT, Site, find_non_root};
+use crate::site::{Site, find_non_root};
 use crate::{boot, install, layout, process};
 
 const AMTOOL_TIMEOUT: Duration = Duration::from_secs(20);

@@ -22,6 +22,10 @@ pub const GREETING: &str = "paxos-host-serves";
 
 /// The account that the node runs as when `paxosctl` logs in as root or uses sudo.
 pub const NODE_ACCOUNT: &str = "paxos";
+/// Like [`NODE_ACCOUNT`], for a gateway.
+pub const GATEWAY_ACCOUNT: &str = "paxos-gateway";
+/// Like [`NODE_ACCOUNT`], for the monitor.
+pub const MONITOR_ACCOUNT: &str = "paxos-monitor";
 /// How long a node may take to transfer leadership, fsync its journal and exit before it is killed.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// A host releases the operator lock if its holder sends no request for this long.

@@ -17,10 +17,9 @@ use crate::account::{Account, current_uid};
 use crate::failure::{Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
-use crate::protocol::{Cause, Directory, DirectoryProblem, Failure, NODE_ACCOUNT};
-
-/// The account that runs a monitor that root has installed.
-pub(crate) const MONITOR_ACCOUNT: &str = "paxos-monitor";
+use crate::protocol::{
+    Cause, Directory, DirectoryProblem, Failure, GATEWAY_ACCOUNT, MONITOR_ACCOUNT, NODE_ACCOUNT,
+};
 
 /// The privileges with which requests are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +151,7 @@ impl Site {
 fn account_name(deploy: &Dir) -> &'static str {
     let companion_text = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
     match companion_text.split(' ').next() {
-        Some("gateway") => "paxos-gateway",
+        Some("gateway") => GATEWAY_ACCOUNT,
         Some("monitor") => MONITOR_ACCOUNT,
         _ => NODE_ACCOUNT,
     }

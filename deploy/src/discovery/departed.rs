@@ -17,7 +17,7 @@ use crate::role::report;
 
 /// Reads the copies of the inventory on `nodes`, and returns [`warnings`]. Call this before a plan
 /// replaces the copies.
-pub async fn read_warnings(inventory: &Inventory, nodes: &Fleet) -> Vec<Message> {
+pub async fn read_warnings(inventory: &Inventory, nodes: &Fleet) -> Vec<(Role, Message)> {
     let action = "read the previous inventory";
     let (copies, _) =
         nodes.gather(async |member| member.call(action, ReadFile(TextFile::Inventory)).await).await;
@@ -25,8 +25,8 @@ pub async fn read_warnings(inventory: &Inventory, nodes: &Fleet) -> Vec<Message>
     warnings(inventory, &Vec::from_iter(copies))
 }
 
-/// Returns a warning for each service that is in the `copies`, but not in the inventory.
-pub fn warnings(inventory: &Inventory, copies: &[(&Host, &str)]) -> Vec<Message> {
+/// Returns the role and a warning for each service that is in the `copies`, but not in the inventory.
+pub fn warnings(inventory: &Inventory, copies: &[(&Host, &str)]) -> Vec<(Role, Message)> {
     let mut reports: Vec<(&Host, Host)> = Vec::new();
     for (node, text) in copies {
         let services = hosts::services_from_saved_copy(text, &inventory.cluster.name);
@@ -48,7 +48,7 @@ pub fn warnings(inventory: &Inventory, copies: &[(&Host, &str)]) -> Vec<Message>
             continue;
         };
         if seen.insert(warning.to_string()) {
-            warnings.push(warning);
+            warnings.push((old.role(), warning));
         }
     }
     warnings

@@ -10,7 +10,7 @@ use api::start_error::{Reason, StartError};
 use hosts::Host;
 use monitoring::health::{Problem, Relation, Severity};
 use paxos_host::layout;
-use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT, Volume};
+use paxos_host::protocol::{Cause, Directory, DirectoryProblem, Volume};
 
 use crate::discovery::facts::{Data, Facts};
 use crate::error::{Error, Kind};
@@ -336,11 +336,12 @@ pub(crate) fn rebuild_hint(host: &Host) -> Message {
     message!(Verb::MemberRebuild.with(name), " copies the data from the other nodes")
 }
 
-/// Returns the node's account name for use in a command that root will run. The name comes from the
+/// Returns the process's account name for use in a command that root will run. The name comes from the
 /// inventory, because a compromised host must not be able to influence such a command.
 fn account<'a>(host: &'a Host, facts: &Facts) -> &'a str {
+    let own = diagnosis::account_of(host.role());
     match host.ssh.user.as_deref() {
-        _ if facts.user == "root" || facts.user == NODE_ACCOUNT => NODE_ACCOUNT,
+        _ if facts.user == "root" || facts.user == own => own,
         Some(login) if login == facts.user => login,
         _ => "ACCOUNT",
     }

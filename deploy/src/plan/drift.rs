@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use api::messages::{Message, Verb, message};
 use api::status::{Configuration, MemberRole};
 use hosts::{Host, Inventory};
-use monitoring::membership::{self, ListedHost, Replacement};
+use monitoring::health::membership::{self, ListedHost, Replacement};
 
 use super::{Membership, membership_of, newest_configuration};
 use crate::discovery::facts::{self, AllFacts};

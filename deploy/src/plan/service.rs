@@ -1,6 +1,7 @@
 //! Plans each operation for a single gateway or monitor, using the same steps as for nodes.
 
 use api::messages::{Verb, message};
+use api::service::Access;
 use hosts::{Host, Inventory, Role};
 
 use super::installed::{
@@ -250,14 +251,23 @@ pub(super) fn risks(
     }
     // Check the receivers directly instead of relying on the history, which has no entry for a
     // receiver set by the first `up` or by release 0.2.
-    if !matches!(request.operation, Operation::RollBack)
-        && host_plan.transition.removes_last_receiver()
-    {
-        risks.push(RiskKind::UndoOthers.risk(
-            "removes the last alert receiver, so no one will be notified of alerts",
+    let remedy = match request.operation {
+        // A rollback keeps `access.toml`, so its transition does not include those receivers.
+        Operation::RollBack if facts.service_access.as_ref().is_some_and(Access::has_receivers) => {
+            None
+        }
+        Operation::RollBack => Some(
+            "a rollback does not bring back earlier receivers: put them in the inventory, and run \
+             `paxosctl up` instead",
+        ),
+        _ => Some(
             "your inventory is probably outdated: get the latest version, for example with \
              `git pull`",
-        ));
+        ),
+    };
+    if let Some(remedy) = remedy.filter(|_| host_plan.transition.removes_last_receiver()) {
+        let effect = "removes the last alert receiver, so no one will be notified of alerts";
+        risks.push(RiskKind::UndoOthers.risk(effect, remedy));
     }
     if !host_plan.steps.is_empty() && serves_other_nodes(request, facts) {
         risks.push(RiskKind::OtherCluster.risk(

@@ -5,9 +5,11 @@ use std::path::Path;
 
 use api::format::sanitize_word;
 use api::messages::{Message, Verb, message};
-use hosts::Host;
+use hosts::{Host, Role};
 use monitoring::health::{Problem, Severity};
-use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT};
+use paxos_host::protocol::{
+    Cause, Directory, DirectoryProblem, GATEWAY_ACCOUNT, MONITOR_ACCOUNT, NODE_ACCOUNT,
+};
 
 use crate::error::{Error, Kind};
 
@@ -23,12 +25,26 @@ pub struct Diagnosis {
 pub fn of(host: &Host, problem: &DirectoryProblem) -> Diagnosis {
     let directory =
         if problem.directory == Directory::Deploy { &host.deploy_dir } else { &host.data_dir };
-    explain(&host.name, directory, problem)
+    explain(&host.name, host.role(), directory, problem)
+}
+
+/// Returns the account that runs the process if root installs it.
+pub(crate) fn account_of(role: Role) -> &'static str {
+    match role {
+        Role::Node => NODE_ACCOUNT,
+        Role::Gateway => GATEWAY_ACCOUNT,
+        Role::Monitor => MONITOR_ACCOUNT,
+    }
 }
 
 /// Returns the cause of a directory problem and how to fix it. `name` is the host's name, and
 /// `path` is the directory as specified in the inventory.
-pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Diagnosis {
+pub(crate) fn explain(
+    name: &str,
+    role: Role,
+    path: &Path,
+    problem: &DirectoryProblem,
+) -> Diagnosis {
     let (directory, location) =
         (path.display().to_string(), sanitize_word(&format!("{:.200}", problem.location)));
     // A host must not be able to influence a command that root will run, so a suggested command
@@ -36,6 +52,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
     let mut above = path.ancestors().filter_map(Path::to_str);
     let safe_path = above.find(|above| *above == location).unwrap_or("DIR");
     let as_root = |command: String| message!("run `{command}` as root on the host");
+    let account = account_of(role);
     let or_relocate = ", or choose another directory in the inventory";
     let (cause, remedy) = match problem.cause {
         Cause::Unmounted => (
@@ -82,16 +99,26 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
         ),
         Cause::Inaccessible => (
             format!(
-                "the account {NODE_ACCOUNT} has no permission to enter {location}, so it cannot \
+                "the account {account} has no permission to enter {location}, so it cannot \
                  use {directory}"
             ),
             as_root(format!("chmod o+x {safe_path}")).and(or_relocate),
         ),
+        // The host takes the role from a file in the deploy directory, so a service with a new
+        // `deploy_dir` does not recognize its own data directory.
+        Cause::DataOwnedByOtherAccount if role != Role::Node => (
+            format!("{directory} is in use, but does not belong to this installation of {name}"),
+            message!(
+                "if you changed its deploy_dir, destroy it with the previous inventory first. \
+                 Otherwise, if the directory holds its data, ",
+                as_root(format!("chown -hR {account}: {directory}"))
+            ),
+        ),
         Cause::DataOwnedByOtherAccount => (
-            format!("{directory} is in use, but is not owned by the account {NODE_ACCOUNT}"),
+            format!("{directory} is in use, but is not owned by the account {account}"),
             message!(
                 "if it holds the data of {name}, ",
-                as_root(format!("chown -hR {NODE_ACCOUNT}: {directory}")),
+                as_root(format!("chown -hR {account}: {directory}")),
                 ". Otherwise, choose another data_dir in the inventory"
             ),
         ),
@@ -182,11 +209,28 @@ mod tests {
                 location: location.to_owned(),
                 cause: Cause::WritableByOthers,
             };
-            explain("n1", Path::new("/opt/paxos"), &problem).remedy.to_string()
+            explain("n1", Role::Node, Path::new("/opt/paxos"), &problem).remedy.to_string()
         };
         assert!(remedy("/opt").contains("`chmod go-w /opt`"));
         for forged in ["/etc/shadow", "/opt; reboot", "/op"] {
             assert!(remedy(forged).contains("`chmod go-w DIR`"), "{forged}");
+        }
+    }
+
+    #[test]
+    fn remedy_names_the_account_of_the_role() {
+        let problem = DirectoryProblem {
+            directory: Directory::Data,
+            location: "/data".to_owned(),
+            cause: Cause::DataOwnedByOtherAccount,
+        };
+        for (role, account) in [
+            (Role::Node, "paxos"),
+            (Role::Gateway, "paxos-gateway"),
+            (Role::Monitor, "paxos-monitor"),
+        ] {
+            let remedy = explain("x", role, Path::new("/data"), &problem).remedy.to_string();
+            assert!(remedy.contains(&format!("`chown -hR {account}: /data`")), "{remedy}");
         }
     }
 }

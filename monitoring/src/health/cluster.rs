@@ -9,9 +9,9 @@ use api::users;
 
 use super::Row;
 use super::findings;
+use super::membership::{self, ListedHost};
 use super::problem::{Problem, Relation, Severity};
 use super::view::View;
-use crate::membership::{self, ListedHost};
 use crate::sample::Failure;
 
 impl View<'_> {

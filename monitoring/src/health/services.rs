@@ -108,11 +108,10 @@ impl Services {
         let monitor = self.monitor()?;
         if monitor.state() == ServiceState::NotReady {
             Some("its monitor is not working")
-        } else if monitor.is_broken() || monitor.is_off() || self.alerts().is_some_and(reach_nobody)
-        {
+        } else if monitor.is_broken() || monitor.is_off() {
             Some("nobody will be paged")
         } else {
-            None
+            self.alerts().and_then(delivery_impact)
         }
     }
 
@@ -154,10 +153,18 @@ impl Services {
     }
 }
 
-/// Returns whether no receiver is known to work. A custom Alertmanager configuration is listed as
-/// one receiver, but its failures are listed by integration, so the names cannot be compared.
-fn reach_nobody(alerts: &AlertStatus) -> bool {
-    !alerts.failing.is_empty() && alerts.failing.len() >= alerts.receivers.len()
+/// Returns the headline's clause about failed deliveries, unless another receiver gets the same
+/// alerts.
+fn delivery_impact(alerts: &AlertStatus) -> Option<&'static str> {
+    let AlertStatus { receivers, failing, .. } = alerts;
+    if !failing.is_empty() && receivers.iter().all(|it| failing.contains(it)) {
+        Some("nobody will be paged")
+    } else if failing.iter().any(|it| !receivers.contains(it)) {
+        // The receiver is in a custom Alertmanager configuration, whose routes are unknown.
+        Some("alerts may not reach anyone")
+    } else {
+        None
+    }
 }
 
 fn gateway_problems(name: &str, status: &Status, view: &View<'_>) -> Vec<Problem> {
@@ -223,7 +230,8 @@ fn alerting_problems(name: &str, alerts: &AlertStatus) -> Vec<Problem> {
     if !alerts.failing.is_empty() {
         let receivers = summarize_names(&alerts.failing, alerts.failing.len());
         let error = alerts.last_error.as_deref().unwrap_or("the receiver does not accept them");
-        let severity = if reach_nobody(alerts) { Severity::Degrades } else { Severity::Warning };
+        let severity =
+            if delivery_impact(alerts).is_some() { Severity::Degrades } else { Severity::Warning };
         let cause = format!("alerts do not reach {receivers:.100}: {error:.300}");
         let advice = message!("fix this, then run ", Command::from(Verb::TestAlert));
         problems.push(Problem::new(severity, cause).advise(advice));

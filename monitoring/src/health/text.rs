@@ -116,9 +116,12 @@ impl ClusterStatus {
         }
         facts.extend(self.backup.as_ref().map(Backups::summary));
         if let Some(alerts) = self.services.alerts() {
-            facts.push(match &alerts.receivers[..] {
-                [] => "no alert receivers".to_owned(),
-                names => format!("alerts go to {:.100}", summarize_names(names, names.len())),
+            // A monitor that is not ready may merely be unable to list its receivers.
+            let is_ready =
+                self.services.monitor().is_some_and(|it| it.state() == ServiceState::Ready);
+            facts.extend(match &alerts.receivers[..] {
+                [] => is_ready.then(|| "no alert receivers".to_owned()),
+                names => Some(format!("alerts go to {:.100}", summarize_names(names, names.len()))),
             });
             facts.extend(services::firing(alerts).map(|names| format!("firing: {names}")));
         }

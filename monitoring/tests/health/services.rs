@@ -82,6 +82,7 @@ fn each_state_of_the_monitor() {
     outcomes.extend([
         ("one receiver fails", alerting(&["email"], &[])),
         ("all receivers fail", alerting(&["email", "slack"], &[])),
+        ("a receiver of a custom configuration fails", alerting(&["pagerduty"], &[])),
         ("alert fires", alerting(&[], &["PaxosNodeDown"])),
         ("release 0.2", ready().map(|status| Status { alerts: None, ..status })),
     ]);

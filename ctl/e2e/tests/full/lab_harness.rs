@@ -473,7 +473,9 @@ impl CommandOutput {
             line.trim_start().starts_with("hint: ") && !line.contains("benchmarks the disk")
         });
         let quoted = hints.flat_map(|hint| hint.split('`').skip(1).step_by(2));
-        let commands = quoted.filter_map(|text| text.splitn(4, ' ').nth(3));
+        let commands = quoted
+            .filter(|text| text.contains("paxosctl "))
+            .filter_map(|text| text.splitn(4, ' ').nth(3));
         commands.filter(|it| !it.starts_with("member lead ")).map(str::to_owned).collect()
     }
 

@@ -141,6 +141,7 @@ fn parse_destination(location: &str, identity_file: Option<PathBuf>) -> Result<D
     let binary = hosts::Binary::Built;
     Ok(Destination {
         name,
+        role: hosts::Role::Node,
         address,
         ssh,
         deploy_dir,

@@ -13,7 +13,8 @@ use deploy::remote::fleet::Fleet;
 use deploy::remote::route::{Port, Routes};
 use hosts::{Host, Inventory};
 use monitoring::health::{
-    self, ClusterStatus, Expectations, Health, Observations, Problem, Row, Severity, State,
+    self, ClusterStatus, Expectations, Health, Observations, Problem, Relation, Row, Severity,
+    State,
 };
 use monitoring::sample::{Failure, Sample, ServiceSample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
@@ -113,7 +114,12 @@ impl StatusReader {
             self.inspect_hosts(&nodes, preliminary.verdict, deadline),
             timeout_at(deadline.into(), self.find_unfinished_command(&preliminary.rows))
         );
-        let lost_data = lost_cluster::advice(inventory.hosts.len(), &facts)
+        let no_data = lost_cluster::advice(inventory.hosts.len(), &facts);
+        if no_data.is_some() {
+            // That a node cannot start without its data is only a consequence.
+            from_hosts.retain(|problem| problem.relation != Relation::Diagnosis);
+        }
+        let lost_data = no_data
             .or_else(|| lost_cluster::advice_for_majority(inventory, &facts))
             .filter(|_| preliminary.leader.is_none());
         from_hosts.extend(unfinished.ok().flatten().or(lost_data));

@@ -87,16 +87,27 @@ pub(super) fn find_outdated(inventory: &Inventory, observations: &Observations) 
     let mut problems = Vec::new();
     for (host, sample) in inventory.services.iter().zip(&observations.services) {
         let (name, Some(status)) = (&host.name, sample.status()) else { continue };
-        if role::settings::access(&members, host).is_ok_and(|it| it.revision != status.revision) {
+        let Ok(wanted) = role::settings::access(&members, host) else { continue };
+        let has_custom_config = host.monitor().is_some_and(|it| it.alertmanager_config.is_some());
+        // Only a restart makes the monitor use a new `alertmanager_config`.
+        let update = if has_custom_config { Verb::Up } else { Verb::UpNoRestart }.on(name);
+        let sends_nothing = status.problem.is_none()
+            && status.alerts.as_ref().is_some_and(|alerts| alerts.receivers.is_empty());
+        let problem = if sends_nothing && (has_custom_config || wanted.has_receivers()) {
+            let cause = format!("nobody will be paged: {name} has no alert receivers");
+            let advice = message!(update, " applies the receivers that the inventory defines");
+            Problem::new(Severity::Degrades, cause).advise(advice)
+        } else if wanted.revision != status.revision {
             let outdated = match sample.role {
                 Role::Monitor => "targets or receivers",
                 Role::Gateway => "members or CA",
             };
             let cause = format!("{name} is missing the current {outdated}");
-            let problem = Problem::new(Severity::Warning, cause).about(name);
-            let advice = message!(Verb::UpNoRestart.on(name), " sends them");
-            problems.push(problem.related(Relation::NeedsLeader).advise(advice));
-        }
+            Problem::new(Severity::Warning, cause).advise(message!(update, " sends them"))
+        } else {
+            continue;
+        };
+        problems.push(problem.about(name).related(Relation::NeedsLeader));
     }
     problems
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::format::{sanitize_text, size};
 use api::messages::{Message, message};
 use hosts::Host;
-use paxos_host::protocol::{Boot, Directory, Disk, NODE_ACCOUNT, PortUse, Probe, Volatile};
+use paxos_host::protocol::{Boot, Directory, Disk, PortUse, Probe, Volatile};
 
 use super::{Finding, Inspection, Outcome, SAMPLES, SYNCS};
 use crate::discovery::facts::Facts;
@@ -216,7 +216,7 @@ fn check_start_at_boot(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult
     let role = host.role();
     let wants_autostart = host.supervisor != hosts::Supervisor::None;
     if wants_autostart && facts.supervisor.available_boot == Boot::None && probe.is_denied_by_cron {
-        let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
+        let account = if facts.user == "root" { diagnosis::account_of(role) } else { &facts.user };
         return fail(format!(
             "the {role} cannot be started at boot, because the account {account} is not allowed to \
              use cron: add it to /etc/cron.allow if that file exists, or remove it from \

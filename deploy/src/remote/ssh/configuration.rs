@@ -90,6 +90,7 @@ pub async fn resolve_alias(host: SshAddress<'_>) -> Option<String> {
     let user = host.user.map(str::to_owned);
     let destination = Destination {
         name: host.address.to_owned(),
+        role: hosts::Role::Node,
         address: host.address.to_owned(),
         ssh: Ssh { user, port: host.port, ..Ssh::new(PathBuf::new()) },
         deploy_dir: PathBuf::new(),

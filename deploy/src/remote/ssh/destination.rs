@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     pub name: String,
+    pub role: hosts::Role,
     pub address: String,
     pub ssh: Ssh,
     pub deploy_dir: PathBuf,
@@ -25,6 +26,7 @@ impl Destination {
     pub fn of(inventory: &Inventory, host: &Host) -> Destination {
         Destination {
             name: host.name.clone(),
+            role: host.role(),
             address: host.address.clone(),
             ssh: host.ssh.clone(),
             deploy_dir: host.deploy_dir.clone(),

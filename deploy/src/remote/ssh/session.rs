@@ -241,13 +241,13 @@ impl Session {
 
     /// Converts a failure reported by the host into an error for the operator.
     fn explain(&self, action: &str, failure: Failure) -> Error {
-        let Destination { name, deploy_dir, data_dir, .. } = &self.0.destination;
+        let Destination { name, role, deploy_dir, data_dir, .. } = &self.0.destination;
         let error = |kind| self.error(kind, action);
         match failure {
             Failure::DirectoryProblem(problem) => {
                 let directory =
                     if problem.directory == Directory::Deploy { deploy_dir } else { data_dir };
-                let diagnosis = diagnosis::explain(name, directory, &problem);
+                let diagnosis = diagnosis::explain(name, *role, directory, &problem);
                 error(Kind::Remote).because(diagnosis.cause).hint(diagnosis.remedy)
             }
             Failure::Locked(held) => with_lock_holder(error(Kind::Lock), held),

@@ -11,12 +11,14 @@ use api::receivers::{Resolved, SECRETS_FILE, Secrets};
 use api::service::{Access, AlertStatus, MonitorSettings, Settings};
 use futures_util::future::join_all;
 use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
+use tokio::net::TcpStream;
 
 use super::deliveries::{self, Failures};
 use super::periodic::Periodic;
 use super::{direct_alerts, read_local, web};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const BLIND_ALERT_INTERVAL: Duration = Duration::from_secs(10);
 const BLIND_ALERT_DURATION: Duration = Duration::from_secs(45);
 
@@ -55,6 +57,14 @@ async fn request_reload(alertmanager: &Alertmanager) -> Result<()> {
     reloaded.map(drop).context("alertmanager rejected its new configuration")
 }
 
+async fn find_unreachable(alertmanagers: Vec<Alertmanager>) -> Vec<String> {
+    let probe = |Alertmanager { address, .. }| async move {
+        let connected = tokio::time::timeout(PROBE_INTERVAL, TcpStream::connect(&address)).await;
+        (!matches!(connected, Ok(Ok(_)))).then_some(address)
+    };
+    join_all(alertmanagers.into_iter().map(probe)).await.into_iter().flatten().collect()
+}
+
 pub(super) struct Alerting {
     cluster: String,
     dir: PathBuf,
@@ -67,6 +77,8 @@ pub(super) struct Alerting {
     needs_reload: bool,
     to_receivers: Failures,
     to_alertmanagers: Failures,
+    /// The addresses of the other Alertmanagers that do not accept connections.
+    unreachable: Periodic<Vec<String>>,
     heartbeat: Periodic<Result<String>>,
     blind_alert: Periodic<()>,
 }
@@ -88,6 +100,7 @@ impl Alerting {
             needs_reload: false,
             to_receivers: Failures::default(),
             to_alertmanagers: Failures::default(),
+            unreachable: Periodic::new(PROBE_INTERVAL),
             heartbeat: Periodic::new(HEARTBEAT_INTERVAL),
             blind_alert: Periodic::new(BLIND_ALERT_INTERVAL),
         }
@@ -147,9 +160,13 @@ impl Alerting {
             self.to_alertmanagers.update(deliveries::of_prometheus(&metrics));
         }
         status.failing.extend(self.to_receivers.failing().iter().cloned());
+        // Prometheus contacts an Alertmanager only while an alert is firing, which is too late.
+        let unreachable = self.unreachable.run(find_unreachable(access.alertmanagers.clone()));
         for other in &access.alertmanagers {
             status.receivers.push(other.address.clone());
-            if self.to_alertmanagers.failing().contains(&other.url(direct_alerts::PATH)) {
+            if self.to_alertmanagers.failing().contains(&other.url(direct_alerts::PATH))
+                || unreachable.is_some_and(|it| it.contains(&other.address))
+            {
                 status.failing.push(other.address.clone());
             }
         }

@@ -24,10 +24,13 @@ const SPARE_HOST: &str = "n6";
 struct State {
     name: &'static str,
     enter: fn(&Cluster),
-    /// What `status` must say, in order. Each step is a part of the first problem's cause, what the
-    /// operator does by hand, and the next command, which is empty if there must be none.
-    steps: &'static [(&'static str, fn(&Cluster), &'static str)],
+    /// What `status` must say, in order.
+    steps: &'static [Step],
 }
+
+/// A part of the first problem's cause, what the operator does by hand, and the next command, which
+/// is empty if there must be none.
+type Step = (&'static str, fn(&Cluster), &'static str);
 
 fn nothing(_: &Cluster) {}
 
@@ -199,6 +202,7 @@ impl Cluster {
         let text = format!("stdout:\n{}stderr:\n{stderr}", output.stdout)
             .replace(&system.releases.name(), "RELEASE")
             .replace(&inventory.display().to_string(), "INVENTORY")
+            .replace(&site.address(GATEWAY_HOST), "ADDRESS")
             .replace(site.lab.name(), "CLUSTER");
         insta::assert_snapshot!("first_up", text);
         Some(Cluster { system, client: RefCell::default() })

@@ -81,7 +81,11 @@ fn start_repairs_a_majority_and_status_suggests_a_fix_for_other_corruption() {
         site.lab.output(host, "mv /var/lib/paxos/starts /var/lib/paxos/starts.out").unwrap();
     }
     ctl("start --settle 1s");
-    site.until_status_shows(&inventory, 5, &["too few voters can start", "recover` to start"]);
+    site.until_status_shows(
+        &inventory,
+        5,
+        &["too few voters can start", "recover` starts a new cluster"],
+    );
     ctl("stop --all --yes").expect(0);
     let output = ctl(&format!("recover --yes --accept-data-loss {}", site.lab.name())).expect(2);
     output.prints("permanently lost because of disk corruption").never_prints("all data");

@@ -116,7 +116,7 @@ impl Cluster {
         self.ctl(&["rollback", "--dry-run"])
             .expect(0)
             .prints("~ n2  restart")
-            .prints("1 node to restart,");
+            .prints("1 host to update, 1 node to restart");
 
         self.ctl(&["up"]).expect(0).prints("2 nodes to restart").prints("undo: ");
         self.ctl(&["rollback"]).expect(2).prints("use `--yes`");

@@ -54,7 +54,7 @@ fn a_run_shows_live_lines_and_ends_with_a_verdict() {
     let made = made.prints("starting 3 servers").prints("with 3 servers, 1 clients");
     let ran = made.stdout.lines().find_map(|line| line.strip_prefix("ran ")?.split(' ').next());
     assert!(ran.is_some_and(|ran| ran.parse::<f64>().unwrap() >= 6.0), "{}", made.stdout);
-    assert!(made.stdout.contains("s  leader n"), "one line per second:\n{}", made.stdout);
+    assert!(made.stdout.contains("s  healthy  leader n"), "one line per second:\n{}", made.stdout);
     made.prints("check   passed");
 
     let made =

@@ -76,7 +76,7 @@ fn cluster_works_on_unusual_hosts() {
     // So far, this cluster's clients need no password. Adding a user does not change that.
     let output = site.ctl(inventory, &["user", "add", "app"]).expect(0);
     let password = output.prints("this cluster is open").stdout.trim().to_owned();
-    site.ctl(inventory, &["status"]).expect(0).prints("clients=open");
+    site.ctl(inventory, &["status"]).expect(0).prints("INSECURE: clients need no password");
 
     // All hosts get new addresses while the cluster is down, and clients must now authenticate.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
@@ -97,7 +97,7 @@ fn cluster_works_on_unusual_hosts() {
     site.ctl(&moved_inventory, &["up", "--allow=lockout"]).expect(0);
     site.ctl(&moved_inventory, &["up"]).expect(0).prints("No changes");
     let status = site.ctl(&moved_inventory, &HEALTHY).expect(0);
-    assert!(!status.stdout.contains("clients=open"), "{}", status.stdout);
+    assert!(!status.stdout.contains("INSECURE"), "{}", status.stdout);
     let mut get = site.command(&moved_inventory, &["call", "--user", "app", "GET", "k"]);
     let got = CommandOutput::of(get.env("PAXOS_PASSWORD", &password).output().unwrap()).expect(0);
     assert_eq!(got.stdout, "kept\n");

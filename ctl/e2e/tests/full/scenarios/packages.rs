@@ -207,7 +207,7 @@ fn release_has_one_name_on_all_hosts_through_join_upgrade_and_rollback() {
         let output = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
         output.prints("built without binaries for it").prints("make dist");
     }
-    ctl(&["member", "add", "n3", "--yes"]).prints("is now a voter");
+    ctl(&["member", "add", "n3", "--yes", "-v"]).prints("is now a voter");
     hosts_run([&first, &first, &first]);
     ctl(&["up"]).prints("No changes");
 

@@ -63,7 +63,7 @@ impl Cluster {
         self.site.until_status_shows(
             &self.inventory,
             5,
-            &["n1 does not count toward the quorum, because"],
+            &["n1 cannot start: it is fenced because its data directory is stale"],
         );
         self.ctl("start -n n3").expect(0);
 
@@ -96,7 +96,7 @@ impl Cluster {
         self.site.until_status_shows(
             &self.inventory,
             5,
-            &["too few voters can start", "recover` to start"],
+            &["too few voters can start", "recover` starts a new cluster"],
         );
         self.ctl("stop --all --yes").expect(0);
         self.ctl("recover --yes --accept-data-loss NAME").expect(0).prints("may be stale");

@@ -306,7 +306,7 @@ pub(super) const CASES: &[Case] = &[
             cluster.on(host, "cd /var/lib && rm -r paxos/* && cp -a stale/. paxos")
         },
         cause: "is fenced",
-        status_cause: Some("does not count toward the quorum, because"),
+        status_cause: Some("cannot start: it is fenced"),
         ..LOST
     },
 ];

@@ -100,7 +100,11 @@ impl SafetyNet {
 
     fn new_up(&self, options: &[&str]) -> Command {
         let mut command = Command::new(self.hosts.site().path("paxosctl"));
-        command.arg("-i").arg(&self.hosts.releases.inventory).args(["up", "--yes"]).args(options);
+        command
+            .arg("-i")
+            .arg(&self.hosts.releases.inventory)
+            .args(["up", "--yes", "-v"])
+            .args(options);
         command.stdin(Stdio::null());
         command
     }

@@ -136,13 +136,35 @@ fn failed_deliveries_with_a_custom_config_show_in_status_and_check() {
     let Some(system) = with_custom_config("undelivered") else { return };
     system.sh("n1", "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage");
     system.await_degraded(&[
-        "nobody will be paged",
+        "alerts may not reach anyone",
         "alerts do not reach email",
         "failed deliveries",
         "connection refused",
     ]);
     system.ctl("check -n monitor").prints("alert delivery is failing");
     system.ctl("monitor test-alert").expect(4).prints("not delivered to email");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn monitor_that_cannot_page_degrades_the_cluster_before_any_alert_fires() {
+    let Some(system) = lab("nopage", 1) else { return };
+    let monitor = system.monitor("n1");
+    system.write_inventory(&[1], &format!("{monitor}alertmanagers = ['http://127.0.0.1:1']"));
+    system.ctl("up --yes").expect(0);
+    system.await_degraded(&["nobody will be paged", "alerts do not reach 127.0.0.1:1"]);
+
+    let config =
+        "route: {receiver: a}\nreceivers: [{name: a, webhook_configs: [{url: 'http://a'}]}]";
+    fs::write(system.site().disk("n1").join("opt/am.yml"), config).unwrap();
+    system.write_inventory(&[1], &format!("{monitor}alertmanager_config = '/opt/am.yml'"));
+    system.ctl("status").never_prints("--no-restart");
+    system.ctl("up -n monitor --yes").expect(0);
+    system.await_status(&["alerts go to the receivers in /opt/am.yml"]);
+
+    system.ctl("rollback -n monitor --yes").expect(2).prints("removes the last alert receiver");
+    system.ctl("rollback -n monitor --yes --allow undo-others").expect(0);
+    system.await_degraded(&["nobody will be paged: monitor has no alert receivers"]);
 }
 
 #[test]

@@ -75,6 +75,12 @@ mod long_runs {
         system.write_inventory(&[1, 2], &(gateway.clone() + &system.monitor("n3")));
         system.ctl("up --yes").expect(0).never_prints("no longer in the inventory");
 
+        let typo =
+            system.monitor("n3").replace(&site.address("n3"), "127.0.0.254") + "ssh.port = 1";
+        system.write_inventory(&[1, 2], &(gateway.clone() + &typo));
+        let output = system.ctl("up --yes").prints("the previous monitor keeps working");
+        assert_ne!(output.never_prints("destroy").code, 0);
+
         // The gateway's machine gets a second address, and the monitor moves.
         let (old, new) = (site.address("n3"), site.address("n2"));
         let alias = format!("{}.200", old.rsplit_once('.').unwrap().0);

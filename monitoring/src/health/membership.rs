@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::messages::{Command, Verb, message};
 use api::status::{Configuration, Member, MemberRole};
 
-use crate::health::{Problem, Relation, Severity};
+use super::problem::{Problem, Relation, Severity};
 
 /// A node's entry in the inventory.
 #[derive(Clone, Copy, Debug)]
