@@ -64,6 +64,8 @@ pub struct Expectations {
     pub max_lag_slots: u64,
     /// Ids of the hosts that should be voters. Empty if unknown.
     pub voters: BTreeSet<u32>,
+    /// Whether the monitor should send alerts anywhere. False if unknown.
+    pub has_receivers: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -217,7 +219,10 @@ pub fn evaluate(observations: &Observations, expectations: &Expectations) -> Clu
     let samples = reject_other_clusters(&observations.nodes, expectations);
     let view = View::new(&samples, expectations);
     let rows: Vec<Row> = samples.iter().map(|sample| view.row(sample)).collect();
-    let services = Services(observations.services.clone());
+    let services = Services {
+        samples: observations.services.clone(),
+        expects_receivers: expectations.has_receivers,
+    };
     let leader = view.acknowledged_leader();
 
     let mut observed = view.cluster_problems(&rows);

@@ -172,6 +172,7 @@ pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u
     let expectations = Expectations {
         cluster: seen_from.map(|status| status.cluster.clone()).unwrap_or_default(),
         max_lag_slots: 0,
+        has_receivers: false,
         voters: configuration.voters().map(|voter| voter.id).collect(),
     };
     let cluster_status = health::evaluate(observations, &expectations);
@@ -190,7 +191,7 @@ pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u
         seen_from: configuration.name_of(own_id),
         meaning,
         facts: cluster_status.facts(),
-        services: cluster_status.services.0.iter().map(Service::from).collect(),
+        services: cluster_status.services.samples.iter().map(Service::from).collect(),
         alerts: cluster_status.services.alerts().map(|alerts| alerts.critical.clone()),
         nodes: nodes(samples, &cluster_status.rows),
         graphs: build_graphs(&cluster_status, &graphs::merge(histories)),

@@ -145,7 +145,7 @@ fn text(status: &ClusterStatus) -> String {
         let (role, state) = (row.role_text().unwrap_or("-"), row.state_text());
         lines.push(format!("{}  {role}  {state}  lag {lag}", row.node));
     }
-    for service in &status.services.0 {
+    for service in &status.services.samples {
         lines.push(format!("{}  {}", service.name, service.state_text()));
     }
     for problem in &status.problems {

@@ -13,9 +13,14 @@ use super::problem::{Problem, Relation, Severity};
 use super::view::View;
 use crate::sample::{Failure, ServiceSample};
 
-/// The gateways and the monitor, in inventory order.
+/// The gateways and the monitor.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Services(pub Vec<ServiceSample>);
+pub struct Services {
+    /// In inventory order.
+    pub samples: Vec<ServiceSample>,
+    /// See [`super::Expectations::has_receivers`].
+    pub(super) expects_receivers: bool,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -65,15 +70,15 @@ impl ServiceSample {
 
 impl Services {
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.samples.is_empty()
     }
 
     pub fn gateways(&self) -> impl Iterator<Item = &ServiceSample> + Clone {
-        self.0.iter().filter(|service| service.role == Role::Gateway)
+        self.samples.iter().filter(|service| service.role == Role::Gateway)
     }
 
     pub fn monitor(&self) -> Option<&ServiceSample> {
-        self.0.iter().find(|service| service.role == Role::Monitor)
+        self.samples.iter().find(|service| service.role == Role::Monitor)
     }
 
     /// Returns the monitor's alerting status, or `None` if this view could not read it.
@@ -108,11 +113,18 @@ impl Services {
         let monitor = self.monitor()?;
         if monitor.state() == ServiceState::NotReady {
             Some("its monitor is not working")
-        } else if monitor.is_broken() || monitor.is_off() {
+        } else if monitor.is_broken() || monitor.is_off() || self.has_lost_receivers() {
             Some("nobody will be paged")
         } else {
             self.alerts().and_then(delivery_impact)
         }
+    }
+
+    /// Returns whether a working monitor has no receivers, although the inventory defines some.
+    fn has_lost_receivers(&self) -> bool {
+        self.expects_receivers
+            && self.monitor().is_some_and(|monitor| monitor.state() == ServiceState::Ready)
+            && self.alerts().is_some_and(|alerts| alerts.receivers.is_empty())
     }
 
     /// Returns the headline's note about services whose state is unknown to this view, such as
@@ -125,7 +137,7 @@ impl Services {
             parts.push(pluralize(count, "gateway"));
         }
         parts.extend(self.monitor().filter(is_unchecked).map(|_| "monitor".to_owned()));
-        let state = match self.0.iter().filter(is_unchecked).all(ServiceSample::is_off) {
+        let state = match self.samples.iter().filter(is_unchecked).all(ServiceSample::is_off) {
             true => "unreachable",
             false => "not checked",
         };
@@ -136,12 +148,17 @@ impl Services {
     /// truncated.
     pub(super) fn problems(&self, view: &View<'_>) -> Vec<Problem> {
         let mut problems = Vec::new();
-        for service in &self.0 {
+        for service in &self.samples {
             let (name, Some(status)) = (&service.name, service.status()) else { continue };
             let mut found = match service.role {
                 Role::Gateway => gateway_problems(name, status, view),
                 Role::Monitor => monitor_problems(name, status),
             };
+            if service.role == Role::Monitor && self.has_lost_receivers() {
+                let cause = format!("{name} has no alert receivers");
+                let advice = message!(Verb::Up.on(name), " applies those of the inventory");
+                found.push(Problem::new(Severity::Degrades, cause).advise(advice));
+            }
             if view.statuses.iter().all(|node| node.version_and_build() != status.release) {
                 let cause = format!("{name} runs a different release than the nodes");
                 let problem = Problem::new(Severity::Warning, cause).related(Relation::NeedsLeader);
@@ -259,7 +276,7 @@ pub(super) fn firing(alerts: &AlertStatus) -> Option<String> {
 
 impl Serialize for Services {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(|service| {
+        serializer.collect_seq(self.samples.iter().map(|service| {
             // `error` explains why the state is not known.
             let is_unknown = service.state() >= ServiceState::Unreachable;
             json!({

@@ -4,6 +4,7 @@ use api::messages::{Verb, message};
 
 use super::problem::{Problem, Relation, Severity};
 use super::view::View;
+use crate::sample::{Failure, Sample};
 
 /// Returns `problems` with the root causes first and without their consequences. Advice whose
 /// command would refuse to run is withheld until the problems before it are resolved.
@@ -91,8 +92,15 @@ impl View<'_> {
         if command.verb != Verb::Restart || !self.is_needed_voter(name) {
             return problem;
         }
-        let stop = Verb::Stop.on(name).with("--accept-quorum-loss");
-        problem.advise(message!("if it stays frozen, ", stop, " kills it. Then start it again"))
+        // Stop all frozen nodes at once, because `start` waits for every running node.
+        let is_frozen = |it: &&Sample| matches!(it.outcome, Err(Failure::Frozen(_)));
+        let mut names =
+            Vec::from_iter(self.samples.iter().filter(is_frozen).map(|it| &*it.target.node));
+        if !names.contains(&name) {
+            names.push(name);
+        }
+        let stop = Verb::Stop.with("--accept-quorum-loss").on_all(&names);
+        problem.advise(message!("if it stays frozen, kill it with ", stop, ". Then start it again"))
     }
 
     /// Returns whether `name` is a voter that the quorum guard does not allow to restart. A cluster

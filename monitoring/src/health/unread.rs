@@ -42,7 +42,7 @@ pub(super) fn problems(
             unread.push(Unread { name: &row.node, failure, severity, row: Some(row) });
         }
     }
-    for service in &services.0 {
+    for service in &services.samples {
         if let Err(failure) = &service.outcome {
             let severity = services.severity_of(service);
             unread.push(Unread { name: &service.name, failure, severity, row: None });
@@ -63,13 +63,13 @@ pub(super) fn problems(
     });
     let unreachable = take(|it| it.row.is_some_and(|row| row.state == State::Unreachable));
 
-    let host_count = rows.len() + services.0.len();
+    let host_count = rows.len() + services.samples.len();
     let mut problems = unreachable_nodes(view, rows, &unreachable);
     problems.extend(not_running(&down, host_count, ["is down", "are down"]));
     let by_operator = ["was stopped by an operator", "were stopped by an operator"];
     problems.extend(not_running(&stopped, host_count, by_operator));
     for host in &unread {
-        let problem = match (host.row, services.0.iter().find(|it| it.name == host.name)) {
+        let problem = match (host.row, services.samples.iter().find(|it| it.name == host.name)) {
             (Some(row), _) => Some(node_problem(host, row, view)),
             (None, service) => service.and_then(|service| service_problem(host, service)),
         };

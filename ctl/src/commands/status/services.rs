@@ -76,6 +76,18 @@ async fn read_over_ssh(inventory: &Inventory, host: &Host) -> Result<Status, Fai
     }
 }
 
+/// Returns whether the inventory sends alerts anywhere.
+pub(super) fn has_receivers(inventory: &Inventory) -> bool {
+    inventory.monitor_host().is_some_and(|host| {
+        has_custom_config(host)
+            || role::settings::access(inventory, host).is_ok_and(|access| access.has_receivers())
+    })
+}
+
+fn has_custom_config(host: &Host) -> bool {
+    host.monitor().is_some_and(|monitor| monitor.alertmanager_config.is_some())
+}
+
 /// Reports each running service that has missed a change of the members, the CA or the receivers.
 pub(super) fn find_outdated(inventory: &Inventory, observations: &Observations) -> Vec<Problem> {
     let readings = observations.nodes.iter().filter_map(|sample| sample.outcome.as_ref().ok());
@@ -87,27 +99,18 @@ pub(super) fn find_outdated(inventory: &Inventory, observations: &Observations) 
     let mut problems = Vec::new();
     for (host, sample) in inventory.services.iter().zip(&observations.services) {
         let (name, Some(status)) = (&host.name, sample.status()) else { continue };
-        let Ok(wanted) = role::settings::access(&members, host) else { continue };
-        let has_custom_config = host.monitor().is_some_and(|it| it.alertmanager_config.is_some());
-        // Only a restart makes the monitor use a new `alertmanager_config`.
-        let update = if has_custom_config { Verb::Up } else { Verb::UpNoRestart }.on(name);
-        let sends_nothing = status.problem.is_none()
-            && status.alerts.as_ref().is_some_and(|alerts| alerts.receivers.is_empty());
-        let problem = if sends_nothing && (has_custom_config || wanted.has_receivers()) {
-            let cause = format!("nobody will be paged: {name} has no alert receivers");
-            let advice = message!(update, " applies the receivers that the inventory defines");
-            Problem::new(Severity::Degrades, cause).advise(advice)
-        } else if wanted.revision != status.revision {
+        if role::settings::access(&members, host).is_ok_and(|it| it.revision != status.revision) {
             let outdated = match sample.role {
                 Role::Monitor => "targets or receivers",
                 Role::Gateway => "members or CA",
             };
             let cause = format!("{name} is missing the current {outdated}");
-            Problem::new(Severity::Warning, cause).advise(message!(update, " sends them"))
-        } else {
-            continue;
-        };
-        problems.push(problem.about(name).related(Relation::NeedsLeader));
+            let problem = Problem::new(Severity::Warning, cause).about(name);
+            // Only a restart makes the monitor use a new `alertmanager_config`.
+            let verb = if has_custom_config(host) { Verb::Up } else { Verb::UpNoRestart };
+            let advice = message!(verb.on(name), " sends them");
+            problems.push(problem.related(Relation::NeedsLeader).advise(advice));
+        }
     }
     problems
 }

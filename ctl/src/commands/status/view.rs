@@ -75,7 +75,8 @@ pub(super) fn view(ui: &Ui, status: &ClusterStatus, extras: &Extras<'_>) -> View
     match &extras.wide {
         None => view.table(&COLUMNS, &OPTIONAL_COLUMNS, nodes.chain(service_rows(status))),
         Some((details, node_names)) => {
-            let services = status.services.0.iter().map(|it| wide_service_cells(it, node_names));
+            let services =
+                status.services.samples.iter().map(|it| wide_service_cells(it, node_names));
             view.table(&[&COLUMNS[..], &WIDE_COLUMNS].concat(), &[], nodes.chain(services));
             if let Some(facts) = status.services.monitor().and_then(monitor_facts) {
                 view.facts(facts);
@@ -150,7 +151,7 @@ fn service_cells(service: &ServiceSample) -> Vec<Cell> {
 fn service_rows(status: &ClusterStatus) -> Vec<Vec<Cell>> {
     let shares_rows = status.services.gateways().count() > GATEWAY_ROWS_MAX;
     let mut rows: Vec<(Vec<Cell>, usize)> = Vec::new();
-    for service in &status.services.0 {
+    for service in &status.services.samples {
         let cells = service_cells(service);
         let is_alike = |(other, _): &&mut (Vec<Cell>, usize)| {
             shares_rows && other[1] == cells[1] && other[3..] == cells[3..]

@@ -88,9 +88,8 @@ const STATES: &[State] = &[
         name: "frozen majority",
         enter: |it| ["n2", "n3"].into_iter().for_each(|host| it.freeze(host)),
         steps: &[
-            ("n2 is running, but not responding", nothing, "stop -n n2 --accept-quorum-loss"),
-            ("n2 was stopped by an operator", nothing, "start -n n2"),
-            ("n3 is running, but not responding", nothing, "restart -n n3"),
+            ("n2 is running, but not responding", nothing, "stop -n n2,n3 --accept-quorum-loss"),
+            ("n2 and n3 were stopped by an operator", nothing, "start -n n2,n3"),
         ],
     },
     State {
@@ -175,7 +174,8 @@ mod long_runs {
     fn advice_for_every_state_works() {
         let Some(cluster) = Cluster::new("alladvice") else { return };
         let wanted = std::env::var("STATES").unwrap_or_default();
-        for state in STATES.iter().filter(|state| state.name.contains(&wanted)) {
+        for state in STATES.iter().filter(|it| wanted.split(',').any(|part| it.name.contains(part)))
+        {
             cluster.check(state);
         }
     }
