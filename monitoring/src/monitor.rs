@@ -139,7 +139,7 @@ pub fn render(
     // Prometheus rejects a scrape timeout that is longer than the scrape interval.
     let timeout = interval.min(SCRAPE_TIMEOUT_MAX);
     let replacements = [
-        ("_interval: 5s", format!("_interval: {}ms", interval.as_millis())),
+        ("interval: 5s", format!("interval: {}ms", interval.as_millis())),
         ("scrape_timeout: 3s", format!("scrape_timeout: {}ms", timeout.as_millis())),
         ("monitoring/RUNBOOK.md", RUNBOOK_LINK.to_owned()),
     ];
@@ -352,6 +352,10 @@ mod tests {
             assert!(yml.contains(&format!("{key}: 1000ms\n")), "{yml}");
         }
         let alerts = text(&files, "prometheus/rules/alerts.yml");
+        for rules in [alerts, text(&files, "prometheus/rules/recording.yml")] {
+            let group_count = rules.matches("\n  - name: ").count();
+            assert_eq!(rules.matches("\n    interval: 1000ms\n").count(), group_count);
+        }
         assert!(
             alerts.contains("}}/runbook{{ else }}monitoring/RUNBOOK.md{{ end }}#paxosnodedown")
         );

@@ -6,6 +6,7 @@ groups:
   # this group, and their `for` is no longer than that of their symptoms, so they fire first. A pending
   # alert suppresses nothing: a flapping cause never fires, so its symptom has to report the outage.
   - name: paxos-outages
+    interval: 5s
     rules:
       - alert: PaxosStateDivergence
         # Fires if a node reports that a peer's state hash differs from its own, or if all nodes publish a
@@ -209,6 +210,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxosmonitorblind"
 
   - name: paxos-availability
+    interval: 5s
     rules:
       - alert: PaxosNodeDown
         expr: up{job="paxos"} == 0
@@ -297,6 +299,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxosmetricsabsent"
 
   - name: paxos-leadership
+    interval: 5s
     rules:
       - alert: PaxosTwoLeaders
         # An old and a new leader can overlap briefly, so count only leaders in the highest round.
@@ -333,6 +336,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxospreemptionstorm"
 
   - name: paxos-replication
+    interval: 5s
     rules:
       - alert: PaxosFollowerLagging
         # Both thresholds are needed. Under heavy write load, 1,000 slots take very little time. Under light
@@ -413,6 +417,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxoslogholes"
 
   - name: paxos-speed
+    interval: 5s
     rules:
       - alert: PaxosSyncSlow
         expr: histogram_quantile(0.99, sum by (cluster, node, le) (rate(paxos_journal_sync_duration_seconds_bucket[5m]))) > 0.1
@@ -470,6 +475,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxosrequestsrefused"
 
   - name: paxos-host
+    interval: 5s
     rules:
       - alert: PaxosDiskFullSoon
         # Ignore nodes with no samples from 30 minutes ago: a new node's disk usage grows quickly at first.
@@ -604,6 +610,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxoschaosactive"
 
   - name: paxos-gateways
+    interval: 5s
     rules:
       - alert: PaxosGatewayDown
         expr: up{job="paxos-gateway"} == 0

@@ -8,6 +8,7 @@
 # `rate(x[25s]) or irate(x[90s])` is the current rate. The `irate` is a fallback for long scrape intervals.
 groups:
   - name: paxos-recording
+    interval: 5s
     rules:
       - record: cluster:up:sum
         expr: sum by (cluster) (up{job="paxos"})
