@@ -36,6 +36,9 @@ scrape_configs:
       # Alerts set these labels. If two series differed only in them, the rule would fail for all nodes.
       - action: labeldrop
         regex: severity|alertname
+      # The dashboards select by these labels, so a node must not be able to claim another name.
+      - {source_labels: [__name__, cluster], regex: 'paxos_(?:node|gateway)_info;(.*)', target_label: cluster_name}
+      - {source_labels: [__name__, node], regex: 'paxos_node_info;(.*)', target_label: node_name}
     file_sd_configs:
       - files: [targets/*.json]
         refresh_interval: 10s
@@ -52,6 +55,7 @@ scrape_configs:
         regex: '(paxos_gateway|process)_\w+'
       - action: labeldrop
         regex: severity|alertname|node
+      - {source_labels: [__name__, cluster], regex: 'paxos_gateway_info;(.*)', target_label: cluster_name}
     file_sd_configs:
       - files: [gateways*.yml]
         refresh_interval: 10s

@@ -2,7 +2,8 @@
 //! these metrics. [`crate::exposition`] holds the values.
 //!
 //! Metrics use base units (seconds, bytes) and low-cardinality labels. The label `peer` holds the
-//! name of another member. Prometheus adds the labels `cluster`, `node`, `host` and `zone`.
+//! name of another member. The alert rules need the target labels `cluster` and `node`. The
+//! dashboards take both names from [`NODE_INFO`].
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
@@ -110,6 +111,9 @@ table! {
     BUILD_INFO = gauge("paxos_build_info",
         "Always 1. The labels contain the node's version, build and architecture.")
         .by(&["version", "build", "arch"]);
+    NODE_INFO = gauge("paxos_node_info",
+        "Always 1. The labels contain the names of the cluster and the node.")
+        .by(&["cluster_name", "node_name"]);
     NODE_TIME = gauge("paxos_node_time_seconds",
         "The node's wall clock at scrape time, in seconds since the Unix epoch.");
     RECENT_RESTARTS = gauge("paxos_recent_restarts",

@@ -21,25 +21,37 @@ mod panels;
 
 const RECORDING: &str = include_str!("../prometheus/rules/recording.yml");
 const ALERTS: &str = include_str!("../prometheus/rules/alerts.yml");
+const PROMTOOL_3: &str = "../target/servers/prometheus-3/bin/promtool";
 const RUNBOOK: &str = include_str!("../RUNBOOK.md");
 
 fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// Runs promtool. If it is not installed, prints the reason and returns `None`.
+/// Runs the promtool of the system and that of Prometheus 3. Returns the output of the first that
+/// fails, or else of the last. If one is not installed, prints the reason and returns `None`.
 #[expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 fn promtool(args: &[&str]) -> Option<(bool, String)> {
-    match Command::new("promtool").args(args).current_dir(crate_path("prometheus")).output() {
-        Ok(output) => {
-            let text = [output.stdout, output.stderr].concat();
-            Some((output.status.success(), String::from_utf8_lossy(&text).into_owned()))
-        }
-        Err(error) => {
-            eprintln!("skipped: cannot run promtool ({error}); Debian: prometheus");
-            None
+    let mut result = None;
+    for (binary, source) in [
+        (PathBuf::from("promtool"), "Debian: prometheus"),
+        (crate_path(PROMTOOL_3), "run `ctl/xtask/scripts/servers prometheus-3`"),
+    ] {
+        let mut command = Command::new(&binary);
+        let output = match command.args(args).current_dir(crate_path("prometheus")).output() {
+            Ok(output) => output,
+            Err(error) => {
+                eprintln!("skipped: cannot run promtool ({error}); {source}");
+                return None;
+            }
+        };
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        result = Some((output.status.success(), format!("{}: {text}", binary.display())));
+        if !output.status.success() {
+            break;
         }
     }
+    result
 }
 
 /// Returns the names of the series in an expression: our metrics, process metrics and recorded
@@ -50,6 +62,8 @@ fn series_names(expression: &str) -> BTreeSet<&str> {
     unquoted
         .flat_map(|part| part.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == ':')))
         .map(|token| token.trim_end_matches(':'))
+        // The range and step of a subquery, such as `5m:10s`, are not a name.
+        .filter(|token| !token.starts_with(|c: char| c.is_ascii_digit()))
         .filter(|token| {
             token.starts_with("paxos_") || token.starts_with("process_") || token.contains(':')
         })
@@ -249,6 +263,7 @@ fn check_dashboard(text: &str) {
     assert!(dashboard["id"].is_null(), "Grafana assigns the id");
     let variables = dashboard["templating"]["list"].as_array().unwrap();
     assert_eq!(variables[0]["type"], "datasource", "the source is a variable");
+    assert_eq!(variables[0]["current"]["value"], "default");
 
     let mut ids = BTreeSet::new();
     let mut titles = BTreeSet::new();
@@ -274,13 +289,17 @@ fn check_dashboard(text: &str) {
         for series in series_names(&expression) {
             assert!(known(series), "{series} in `{expression}` is not a known metric");
         }
-        assert!(expression.contains("cluster=\"$cluster\""), "no cluster filter in {expression}");
+        let is_recorded = |series: &&str| named(RECORDING, "record").contains(series);
+        assert!(!series_names(&expression).iter().any(is_recorded), "{expression} needs rules");
+        // Alerts exist only with our rules, which need the target label.
+        let filter = if expression.contains("ALERTS") { "cluster" } else { "cluster_name" };
+        assert!(expression.contains(&format!("{filter}=\"$cluster\"")), "no filter: {expression}");
     }
 }
 
 #[test]
 fn overview_is_small_and_is_the_home_dashboard() {
-    assert!(panels::of(OVERVIEW).len() <= 16);
+    assert!(panels::of(OVERVIEW).len() <= 15);
     let [prometheus, grafana] = [9090, 3000].map(|port| ([127, 0, 0, 1], port).into());
     let settings =
         ComponentSettings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
@@ -330,6 +349,15 @@ fn only_panels_with_a_time_axis_use_range_queries() {
     }
 }
 
+/// Grafana gives a stat without data the color of its lowest threshold.
+#[test]
+fn stat_without_data_is_never_green() {
+    for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
+        let base_color = &panel["fieldConfig"]["defaults"]["thresholds"]["steps"][0]["color"];
+        assert!(panel["type"] != "stat" || base_color != "green", "{}", panel["title"]);
+    }
+}
+
 /// A state timeline must use fixed colors. With threshold-based colors, Grafana merges its values
 /// and ignores its value mappings.
 #[test]
@@ -372,7 +400,7 @@ fn queries_are_expanded_to_what_prometheus_understands() {
     assert!(queries.len() > 60, "only {} queries", queries.len());
     for (panel, query) in &queries {
         let expanded = panels::expanded(query, "demo");
-        assert!(!expanded.contains('$'), "{panel}: {expanded}");
+        assert!(!expanded.replace("\"$1\"", "").contains('$'), "{panel}: {expanded}");
     }
     // promtool can check rule files but not individual queries, so write each dashboard query as a
     // rule and check them all together.

@@ -133,6 +133,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
             .context("cannot rename the snapshots written by the release that diverged")?;
     }
     let metrics = Arc::new(Metrics::new(crate::VERSION, &crate::BUILD));
+    metrics.set_names(&config.cluster, &config.name);
     // Set the counter before the first scrape, or Prometheus would count the jump from 0 as new
     // leader changes.
     let stored_changes = leader_changes::read(&config.data_dir, &identity.cluster.to_string());

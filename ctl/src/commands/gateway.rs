@@ -88,8 +88,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
     // With `-vv`, logging is already initialized.
     let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
-    let options =
-        Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
+    let options = Options {
+        socket,
+        http,
+        tls,
+        hold,
+        memory_bytes_max: memory,
+        ..Options::new(seeds, listen)
+    };
     let running = gateway::start(options).map_err(explain_start_error)?;
     let mut memory_timer = tokio::time::interval(TRIM_INTERVAL);
     while !running.has_exited() {

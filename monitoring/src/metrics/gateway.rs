@@ -3,6 +3,9 @@
 use super::{Metric, counter, gauge};
 
 table! {
+    INFO = gauge("paxos_gateway_info",
+        "Always 1. The label contains the cluster's name. Only an installed gateway exports it.")
+        .by(&["cluster_name"]);
     SERVING_NODES = gauge("paxos_gateway_serving_nodes",
         "Number of node addresses that respond to the gateway and can serve requests.");
     CLIENTS = gauge("paxos_gateway_clients", "Connected clients.");

@@ -49,6 +49,7 @@ impl Second {
         let mut it = Second { now, ..Second::default() };
         for (name, value) in [
             ("up", 1),
+            (r#"paxos_node_info{cluster_name="demo"}"#, 1),
             ("paxos_voters", 3),
             ("paxos_is_voter", 1),
             ("paxos_configuration_number", 1),
@@ -333,17 +334,20 @@ fn overview_shows_the_impact() {
             "exp_samples": [{ "labels": "{}", "value": 1 }],
         })
     };
-    let availability = |condition| shows("Availability, 5 min", condition);
+    let availability =
+        |count: u32| shows("Availability, 5 min", &format!("* 22 > {count} - 0.5 < {count} + 0.5"));
     let unseen_failure: Fault = |s| {
         s.has_monitor_restarted = true;
         s.lose_leader().power_off(&["n1", "n2"])
     };
     let cases: Vec<(Fault, _)> = vec![
-        (|s| s.partition(GATEWAYS), vec![availability("== 0.5")]),
-        (|s| s.power_off(GATEWAYS), vec![availability("== 0.5")]),
-        (|s| s.power_off(NODES), vec![availability("== 0.5")]),
-        (|s| s.partition(&["g1"]), vec![availability("== 0.75"), shows("Gateways", "== 0")]),
-        (|s| s.power_off(&["g1"]), vec![availability("== 1"), shows("Gateways", "== -1")]),
+        // 12 of the 22 evaluations since the start are before the fault.
+        (|s| s.partition(GATEWAYS), vec![availability(12)]),
+        (|s| s.power_off(GATEWAYS), vec![availability(12)]),
+        (|s| s.power_off(NODES), vec![availability(12)]),
+        (|s| s.partition(&["g1"]), vec![availability(17), shows("Gateways", "== 0")]),
+        (|s| s.power_off(&["g1"]), vec![availability(22), shows("Gateways", "== -1")]),
+        (|s| s.hide(NODES), vec![shows("Nodes that are down", "== 0")]),
         (unseen_failure, vec![shows("Leader", "== 0"), shows("Failure tolerance", "< 0")]),
     ];
     run(30, cases);

@@ -28,6 +28,7 @@ pub(crate) fn list(value: &Value, key: &str) -> Vec<Value> {
 pub(crate) fn expanded(query: &str, cluster: &str) -> String {
     query
         .replace("$cluster", cluster)
+        .replace("$job", ".*")
         .replace("$node", ".*")
         .replace("$__rate_interval", "1m")
         .replace("$__interval", "15s")

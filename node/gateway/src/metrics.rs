@@ -41,9 +41,12 @@ impl Health {
 }
 
 impl Metrics {
-    pub(crate) fn new(memory_bytes_max: usize) -> Metrics {
+    pub(crate) fn new(memory_bytes_max: usize, cluster_name: Option<&str>) -> Metrics {
         let exposition = Exposition::new(table::TABLE).expect("the metrics table is valid");
         exposition.gauge(&table::MEMORY_LIMIT).set(memory_bytes_max as f64);
+        if let Some(name) = cluster_name {
+            exposition.gauge_with(&table::INFO, &[name]).set(1.0);
+        }
         exposition.counter(&table::LEFT_IN_DOUBT);
         for was_executed in [true, false] {
             exposition.counter_with(&table::SETTLED, &[outcome(was_executed)]);

@@ -26,6 +26,8 @@ pub struct Options {
     pub hold: Duration,
     /// Combined memory limit for all clients' buffered commands and replies.
     pub memory_bytes_max: usize,
+    /// The name of the cluster, for the metrics.
+    pub cluster_name: Option<String>,
 }
 
 impl Options {
@@ -41,6 +43,7 @@ impl Options {
             tls: None,
             hold,
             memory_bytes_max: 1 << 30,
+            cluster_name: None,
         }
     }
 }

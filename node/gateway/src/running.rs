@@ -66,7 +66,7 @@ pub fn start_at(
     if let Some(path) = &options.socket {
         listeners.push(Listener::at_path(path).map_err(|it| StartError::Socket(path.clone(), it))?);
     }
-    let metrics = Arc::new(Metrics::new(options.memory_bytes_max));
+    let metrics = Arc::new(Metrics::new(options.memory_bytes_max, options.cluster_name.as_deref()));
     let mut endpoints = None;
     if let Some(http) = options.http {
         let metrics = Arc::clone(&metrics);

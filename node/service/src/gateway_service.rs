@@ -126,6 +126,7 @@ impl GatewayService {
             tls,
             hold: gateway_settings.hold,
             memory_bytes_max: gateway_settings.memory_bytes.try_into()?,
+            cluster_name: Some(settings.cluster.clone()),
             ..Options::new(seeds, gateway_settings.listen)
         };
         let socket = ports.socket.as_ref().map(UnixListener::try_clone).transpose()?;

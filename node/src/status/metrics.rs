@@ -144,6 +144,11 @@ impl Metrics {
         }
     }
 
+    /// Exports the names by which the dashboards find this node.
+    pub fn set_names(&self, cluster: &str, node: &str) {
+        self.exposition.gauge_with(&table::NODE_INFO, &[cluster, node]).set(1.0);
+    }
+
     pub fn request_counts(&self) -> RequestCounts {
         RequestCounts {
             requests: self.requests.iter().map(IntCounter::local).collect(),
@@ -249,6 +254,7 @@ mod tests {
     #[test]
     fn every_defined_metric_exists_from_startup() {
         let metrics = Metrics::new("1.2.3", "abc");
+        metrics.set_names("demo", "n1");
         let page = metrics.page(None);
         for metric in table::TABLE.iter().filter(|metric| !metric.labels.contains(&"peer")) {
             let head = format!("# TYPE {} ", metric.name);

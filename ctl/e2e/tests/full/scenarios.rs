@@ -7,6 +7,7 @@ mod bench;
 mod cloud_hosts;
 mod compose;
 mod corrupt_disks;
+mod dashboards;
 mod development_builds;
 mod diagnosis;
 mod divergent_releases;

@@ -23,7 +23,7 @@ use test_support::wait::blocking::eventually;
 use workload::load::Load;
 
 #[path = "../../../../../monitoring/tests/rules/panels.rs"]
-mod panels;
+pub(super) mod panels;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
@@ -155,7 +155,7 @@ fn status_page_and_overview_show_the_same_stats(watched: &MonitoredCluster<'_>, 
     let leader = panels::of(DETAILS).into_iter().find(|panel| panel["title"] == "Leader").unwrap();
     let shown = watched.result_of(&leader["targets"][0]);
     assert_eq!(
-        Vec::from_iter(shown.iter().map(|it| it["metric"]["node"].as_str())),
+        Vec::from_iter(shown.iter().map(|it| it["metric"]["node_name"].as_str())),
         [watched.leader().as_deref()]
     );
 }
@@ -285,11 +285,11 @@ impl MonitoredCluster<'_> {
 
     fn nodes_in(&self, title: &str) -> Vec<Value> {
         let result = self.result_of(&panel(title)["targets"][0]);
-        result.iter().map(|sample| sample["metric"]["node"].clone()).collect()
+        result.iter().map(|sample| sample["metric"]["node_name"].clone()).collect()
     }
 
     /// Returns the contents of the overview dashboard's node table. Grafana joins the table's
-    /// queries on the `node` label, so each query must return one value per node and no other
+    /// queries on the `node_name` label, so each query must return one value per node and no other
     /// labels.
     fn table_of_nodes(&self) -> BTreeMap<String, Row> {
         let (panel, mut table) = (panel("Nodes"), BTreeMap::<String, Row>::new());
@@ -305,7 +305,7 @@ impl MonitoredCluster<'_> {
                     "NaN" => "-",
                     value => words[0]["options"][value]["text"].as_str().unwrap_or(value),
                 };
-                let row = table.entry(sample["metric"]["node"].as_str().unwrap().to_owned());
+                let row = table.entry(sample["metric"]["node_name"].as_str().unwrap().to_owned());
                 row.or_default().insert(title.as_str().unwrap().to_owned(), text.to_owned());
             }
         }
@@ -362,7 +362,7 @@ pub(super) fn http_get(address: &str, path: &str) -> (u16, String) {
     (code, body.to_owned())
 }
 
-fn encoded(text: &str) -> String {
+pub(super) fn encoded(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => char::from(byte).to_string(),
@@ -408,6 +408,7 @@ fn hostile_node_cannot_control_alert_text_or_labels() {
                 paxos_peer_refused{peer=\"n2. Run evil\"} 1\n\
                 paxos_limit_refusals_total{limit=\"run `evil`\"} 1\n\
                 paxos_log_holes{severity=\"evil\",alertname=\"evil\"} 1\n\
+                paxos_node_info{cluster_name=\"evil\",node_name=\"evil\"} 1\n\
                 ALERTS{alertname=\"evil\"} 1\n";
     let (directory, inventory) = fake_node("http_port", page.to_owned());
     let port = free_base_port().to_string();
