@@ -9,9 +9,10 @@ mod lock_wait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::admin::SilenceChange;
 use api::messages::message;
 use deploy::discovery::facts::{self, AllFacts};
-use deploy::discovery::{cluster_state, departed};
+use deploy::discovery::{alerts, cluster_state, custom_files, departed};
 use deploy::execute::run::{HEALTH_TIMEOUT, Run};
 use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, RiskKind, Stage};
 use deploy::progress::Progress;
@@ -62,6 +63,9 @@ pub trait Change {
     fn health_timeout(&self) -> Duration {
         HEALTH_TIMEOUT
     }
+
+    /// Called in each stage that changes hosts, after the user has confirmed its plans.
+    async fn before_execution(&self, _context: &Context) {}
 
     /// Executes the plan for the nodes.
     async fn execute(&self, run: Run<'_>) -> Result<()> {
@@ -123,20 +127,47 @@ pub async fn apply<'a>(
             context.ui.warn(context.ui.complete_hint(&warning.to_string()));
         }
     }
+    if let Operation::Up { .. } = request.operation {
+        for host in &request.selected {
+            custom_files::check_changes(request.desired.inventory, host)
+                .await
+                .inspect_err(|error| print_failure(context, error))?;
+        }
+    }
     let mut applied = Applied::new(request);
     let mut driver =
         Driver { context, request: request.clone(), nodes, lock_wait, command, change };
-    driver.run_stage(Stage::Nodes, &mut applied).await.inspect_err(|error| {
-        let (result, text) = (error::kind_name(error.kind), context.ui.describe(error));
-        context.print_result(json!({ "result": result, "error": text }));
-    })?;
+    driver
+        .run_stage(Stage::Nodes, &mut applied)
+        .await
+        .inspect_err(|error| print_failure(context, error))?;
     if !request.is_dry_run && !request.selected_nodes().is_empty() {
         change.record_node_changes(context);
     }
     let inventory = inventory_for_services(request, nodes).await;
     driver.request.desired.inventory = &inventory;
     driver.run_stage(Stage::Services, &mut applied).await?;
+    if request.operation.may_start_hosts() && !applied.has_failed_on(inventory.monitor_host()) {
+        expire_silences(context, &inventory).await;
+    }
     Ok(applied)
+}
+
+fn print_failure(context: &Context, error: &Error) {
+    let (result, text) = (error::kind_name(error.kind), context.ui.describe(error));
+    context.print_result(json!({ "result": result, "error": text }));
+}
+
+/// Removes the silences of `stop --silence` for all hosts that are running. A failure is only a
+/// warning.
+pub async fn expire_silences(context: &Context, inventory: &Inventory) {
+    let Some(monitor) = inventory.monitor_host() else { return };
+    if !context.global.dry_run
+        && !context.interrupt.is_requested()
+        && let Err(error) = alerts::change_silences(inventory, monitor, SilenceChange::Expire).await
+    {
+        context.ui.warn(format!("any silences from `stop --silence` remain in effect: {error}"));
+    }
 }
 
 /// Fails if the monitor has moved to a host that cannot be reached. The nodes would deny the
@@ -229,6 +260,9 @@ impl<'a, C: Change> Driver<'a, C> {
             if stage == Stage::Services && !plans.is_empty() && !self.context.is_json() {
                 let names = dialog::summarize_host_names(&plans);
                 self.context.ui.say(format!("==> apply the plan to {names}"));
+            }
+            if !plans.is_empty() {
+                self.change.before_execution(self.context).await;
             }
             for (group, executed) in self.execute_all(&plans).await {
                 match executed {

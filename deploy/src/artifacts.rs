@@ -4,6 +4,7 @@
 pub mod backup_file;
 pub mod backup_job;
 pub mod certificates;
+pub(crate) mod custom_files;
 pub mod embedded;
 pub(crate) mod environment;
 pub mod portable;

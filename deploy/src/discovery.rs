@@ -5,6 +5,7 @@ pub mod alerts;
 pub mod certificate_findings;
 pub mod cluster_state;
 pub mod crashes;
+pub mod custom_files;
 pub mod departed;
 pub mod differences;
 pub mod facts;

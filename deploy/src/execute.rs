@@ -165,6 +165,9 @@ impl Run<'_> {
             Step::Restart { .. } => Box::pin(self.on_each(hosts, restart::restart)),
             Step::Reboot { .. } => Box::pin(reboot::run(self, hosts)),
             Step::ChangeReceivers => Box::pin(self.on_each(hosts, service::change_receivers)),
+            Step::WriteCustomFiles { .. } => {
+                Box::pin(self.on_each(hosts, service::write_custom_files))
+            }
             Step::CatchUp => Box::pin(self.one_by_one(hosts, catch_up::run)),
             Step::Promote => Box::pin(self.one_by_one(hosts, change::promote)),
             Step::ReplaceVoter { old, old_name } => {

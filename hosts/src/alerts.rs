@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use api::receivers::{Mail, Receivers, Setting, is_url};
 use config::Problem;
 use config::reader::Section;
-use config::validate::Parsed;
+use config::validate::{Parsed, cidr};
 
 use crate::model::{Alerts, Monitor};
 
@@ -25,6 +25,8 @@ pub(crate) fn read(
         slack: table.parsed("slack", parse_variable),
         mail: table.table("mail", read_mail).flatten(),
         heartbeat: table.parsed("heartbeat", parse_url),
+        proxy: table.parsed("proxy", parse_url),
+        no_proxy: table.list("no_proxy", parse_no_proxy).unwrap_or_default(),
     };
     let reject = |message: &str, hint: &str| {
         table.findings.add(Problem::error(&table.content.span, message).hint(hint));
@@ -80,6 +82,14 @@ fn smtp_server(text: &str) -> Parsed<String> {
     Ok(text.to_owned())
 }
 
+fn parse_no_proxy(text: &str) -> Parsed<String> {
+    let is_name = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if (!text.is_empty() && text.chars().all(is_name)) || cidr(text).is_ok() {
+        return Ok(text.to_owned());
+    }
+    Err("write a host, a domain or a network, such as example.com or 10.0.0.0/8".to_owned())
+}
+
 /// Parses an environment variable reference of the form `$NAME`.
 fn parse_variable(text: &str) -> Parsed<Setting> {
     let is_name = |name: &&str| {
@@ -115,6 +125,8 @@ mod tests {
             (monitor, "webhook = 'http://ann:secret@a'", "must stay out"),
             (monitor, "heartbeat = 'http://a/$KEY'", "must stay out"),
             (monitor, "slack = 'https://hooks.slack.com/secret'", "must stay out"),
+            (monitor, "proxy = 'http://ann:secret@a:3128'", "must stay out"),
+            (monitor, "no_proxy = ['http://a']", "a host, a domain or a network"),
             (monitor, "slack = '$URL'", "no environment file defines them"),
             (monitor, &mail("server = 'a'"), "a host and a port"),
             (monitor, &mail("server = 'smtp://a:25'"), "a host and a port"),

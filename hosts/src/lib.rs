@@ -27,8 +27,9 @@ use config::spanned::{self, Spanned};
 pub use config::{ClientSecurity, PeerSecurity, Problems, Role as MemberRole, Security, Severity};
 use config::{NOWHERE, Problem};
 pub use model::{
-    Alerts, Binary, Cluster, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitor,
-    Monitoring, Role, RoleSettings, Ssh, Supervisor, endpoint, is_loopback, is_same_address,
+    Alerts, Binary, Cluster, ConfigChoice, CustomFileKind, Guard, Host, HostKeys, Inventory,
+    Limits, Monitor, Monitoring, Role, RoleSettings, Ssh, Supervisor, endpoint, is_loopback,
+    is_same_address,
 };
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;

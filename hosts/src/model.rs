@@ -123,6 +123,33 @@ pub struct Monitor {
     pub alertmanager_config: Option<PathBuf>,
     /// The URLs of additional Alertmanagers.
     pub alertmanagers: Vec<String>,
+    /// How long Prometheus keeps its samples, unless that is the default.
+    pub retention: Option<Duration>,
+    /// The operator's additions to the configuration, as paths on the operator's machine.
+    pub custom_files: Vec<(CustomFileKind, PathBuf)>,
+}
+
+/// The inventory key that lists a custom file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CustomFileKind {
+    Rules,
+    ScrapeConfigs,
+    RemoteWrite,
+    Dashboard,
+}
+
+impl CustomFileKind {
+    pub const ALL: [CustomFileKind; 4] =
+        [Self::Rules, Self::ScrapeConfigs, Self::RemoteWrite, Self::Dashboard];
+
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::Rules => "rule_files",
+            Self::ScrapeConfigs => "scrape_config_files",
+            Self::RemoteWrite => "remote_write_files",
+            Self::Dashboard => "dashboard_files",
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -240,6 +267,18 @@ impl Inventory {
         self.services.iter().find(|host| host.monitor().is_some())
     }
 
+    /// Returns whether the monitor's own Alertmanager is configured to send notifications.
+    pub fn needs_alertmanager(&self) -> bool {
+        self.monitor_host().is_some_and(Host::has_alertmanager_config)
+            || !self.monitoring.alerts.receivers.integrations().is_empty()
+    }
+
+    /// Returns whether the monitor sends alerts anywhere.
+    pub fn has_receivers(&self) -> bool {
+        let monitor = self.monitor_host().and_then(Host::monitor);
+        self.needs_alertmanager() || monitor.is_some_and(|it| !it.alertmanagers.is_empty())
+    }
+
     pub fn host_by_id(&self, id: u32) -> Option<&Host> {
         self.hosts.iter().find(|host| host.id == id)
     }
@@ -251,6 +290,9 @@ impl Inventory {
             files.push(path);
         }
         files.extend(&self.monitoring.alerts.environment);
+        for monitor in self.services.iter().filter_map(Host::monitor) {
+            files.extend(monitor.custom_files.iter().map(|(_, path)| path));
+        }
         for Host { ssh, .. } in self.all_hosts() {
             files.extend(ssh.identity_file.iter().chain([&ssh.known_hosts]));
         }
@@ -324,6 +366,10 @@ impl Host {
 
     pub fn is_voter(&self) -> bool {
         self.is_node() && self.member_role == MemberRole::Voter
+    }
+
+    pub fn has_alertmanager_config(&self) -> bool {
+        self.monitor().is_some_and(|monitor| monitor.alertmanager_config.is_some())
     }
 
     pub fn monitor(&self) -> Option<&Monitor> {

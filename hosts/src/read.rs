@@ -12,8 +12,8 @@ use config::validate::{duration, size, word};
 use config::{Problem, Problems, Role};
 
 use crate::model::{
-    Alerts, Binary, Cluster, ConfigChoice, Guard, Host, Inventory, Limits, Monitor, Monitoring,
-    RoleSettings, Ssh, Supervisor, default_listen_address, resolve_local_path,
+    Alerts, Binary, Cluster, ConfigChoice, CustomFileKind, Guard, Host, Inventory, Limits, Monitor,
+    Monitoring, RoleSettings, Ssh, Supervisor, default_listen_address, resolve_local_path,
 };
 use crate::{alerts, backup, tls, validate};
 
@@ -45,6 +45,8 @@ const DEFAULT_MONITOR: Monitor = Monitor {
     alertmanager_port: 7_387,
     alertmanager_config: None,
     alertmanagers: Vec::new(),
+    retention: None,
+    custom_files: Vec::new(),
 };
 
 /// Reads all tables and fills in the defaults. Relative paths are resolved against `directory`.
@@ -311,6 +313,11 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, directory: &Path) -> Optio
         true => Ok(text.into()),
         false => Err("write the absolute path of a file on this host".to_owned()),
     };
+    let mut custom_files = Vec::new();
+    for kind in CustomFileKind::ALL {
+        let paths = table.list(kind.key(), |text| Ok((kind, resolve_local_path(text, directory))));
+        custom_files.extend(paths.unwrap_or_default());
+    }
     let monitor = Monitor {
         prometheus_port: table
             .integer("prometheus_port", PORT)
@@ -321,6 +328,8 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, directory: &Path) -> Optio
             .unwrap_or(DEFAULT_MONITOR.alertmanager_port),
         alertmanager_config: table.parsed("alertmanager_config", absolute_path),
         alertmanagers: table.list("alertmanagers", |url| Ok(url.to_owned())).unwrap_or_default(),
+        retention: table.parsed("retention", duration),
+        custom_files,
     };
     let host = Host { role_settings: RoleSettings::Monitor(monitor), ..defaults.clone() };
     let host = read_gateway_or_monitor(table, host, directory)?;

@@ -1,14 +1,10 @@
 # Scrapes every node of every cluster that has a target file. `paxosctl monitor render` writes these files,
 # which also set the cluster, node, host and zone labels.
-global:
-  scrape_interval: 5s
-  scrape_timeout: 3s
-  evaluation_interval: 5s
-
+# Each job and rule group sets its own interval, so that other jobs keep Prometheus' defaults.
 rule_files:
   - rules/*.yml
 
-# The `--alertmanager` option writes this list.
+# The monitor writes this list, and so does `paxosctl monitor render --alertmanager`.
 alerting:
   alertmanagers:
     - file_sd_configs:
@@ -19,6 +15,8 @@ alerting:
 
 scrape_configs:
   - job_name: paxos
+    scrape_interval: 5s
+    scrape_timeout: 3s
     metrics_path: /metrics
     # Makes a node that denies this machine (scrape_from) return an empty result, so it does not appear down.
     params: {refusal: [comment]}
@@ -35,7 +33,7 @@ scrape_configs:
         regex: '(paxos|process)_\w+;[\w.-]{0,63};[\w.-]{0,63};\w{0,63}'
       # Alerts set these labels. If two series differed only in them, the rule would fail for all nodes.
       - action: labeldrop
-        regex: severity|alertname
+        regex: severity|alertname|rank|scope
       # The dashboards select by these labels, so a node must not be able to claim another name.
       - {source_labels: [__name__, cluster], regex: 'paxos_(?:node|gateway)_info;(.*)', target_label: cluster_name}
       - {source_labels: [__name__, node], regex: 'paxos_node_info;(.*)', target_label: node_name}
@@ -45,6 +43,8 @@ scrape_configs:
 
   # Gateways have their own job, so that no rule counts them as nodes.
   - job_name: paxos-gateway
+    scrape_interval: 5s
+    scrape_timeout: 3s
     sample_limit: 1000
     follow_redirects: false
     body_size_limit: 1MB
@@ -54,7 +54,7 @@ scrape_configs:
         source_labels: [__name__]
         regex: '(paxos_gateway|process)_\w+'
       - action: labeldrop
-        regex: severity|alertname|node
+        regex: severity|alertname|rank|scope|node
       - {source_labels: [__name__, cluster], regex: 'paxos_gateway_info;(.*)', target_label: cluster_name}
     file_sd_configs:
       - files: [gateways*.yml]
@@ -62,5 +62,7 @@ scrape_configs:
 
   # Only an installed monitor populates this list.
   - job_name: paxos-monitor
+    scrape_interval: 5s
+    scrape_timeout: 3s
     file_sd_configs:
       - files: [monitor.json]

@@ -1,12 +1,15 @@
-//! Generates the configuration files and command lines for Prometheus and Alertmanager. These
-//! components and [`grafana`] are started by `paxosctl monitor` on the operator's machine, and by
-//! the `service` crate on a host.
+//! Generates the configuration files and command lines for Prometheus, [`alertmanager`] and
+//! [`grafana`]. The `service` crate runs these components on a host, and `paxosctl monitor render`
+//! writes the files for the operator's own installation.
 //!
 //! ```text
-//! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, data/
-//! <dir>/grafana/grafana.ini, provisioning/…, dashboards/*.json, data/
+//! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, custom/, data/
+//! <dir>/alertmanager/alertmanager.yml, inhibit-rules.yml, data/
+//! <dir>/grafana/grafana.ini, provisioning/…, dashboards/*.json, custom/, data/
 //! ```
 
+pub mod alertmanager;
+pub mod custom;
 pub mod grafana;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -15,7 +18,8 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fs, io};
 
-use api::alertmanager::{self, Alertmanager};
+use api::alertmanager::Alertmanager;
+use api::custom_files::PrometheusAdditions;
 use api::service::{ComponentSettings, MonitorSettings, PROMETHEUS, ScrapeTarget};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
@@ -82,7 +86,7 @@ impl CommandLine {
 }
 
 /// Returns the absolute path of the first of `binaries` that exists, searching in PATH.
-pub(crate) fn find_binary(binaries: &[&str]) -> Option<PathBuf> {
+pub fn find_binary(binaries: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     // Also search `/usr/local/bin`, which is not in the PATH of cron jobs.
     let directories = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
@@ -104,7 +108,8 @@ pub fn local_address(listen: SocketAddr) -> SocketAddr {
 }
 
 const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
-const RETENTION: &str = "15d";
+const DEFAULT_RETENTION: Duration = Duration::from_secs(15 * 86_400);
+pub const PROMETHEUS_CONFIG: &str = "prometheus/prometheus.yml";
 /// The Alertmanager configuration that a monitor generates from the receivers in the inventory.
 pub const ALERTMANAGER_CONFIG: &str = "alertmanager/alertmanager.yml";
 /// Where Alertmanager records which notifications it has sent.
@@ -112,10 +117,10 @@ pub const NOTIFICATION_LOG: &str = "alertmanager/data/nflog";
 const MONITOR_TARGET: &str = "prometheus/monitor.json";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
-/// The path and template for each Prometheus configuration file. [`render`] substitutes the actual
-/// settings.
-const FILES: [(&str, &str); 3] = [
-    ("prometheus/prometheus.yml", include_str!("../prometheus/prometheus.yml")),
+/// The path and template for each configuration file. [`render`] substitutes the actual settings.
+const FILES: [(&str, &str); 4] = [
+    ("alertmanager/inhibit-rules.yml", alertmanager::INHIBIT_RULES),
+    (PROMETHEUS_CONFIG, include_str!("../prometheus/prometheus.yml")),
     ("prometheus/rules/recording.yml", include_str!("../prometheus/rules/recording.yml")),
     ("prometheus/rules/alerts.yml", include_str!("../prometheus/rules/alerts.yml")),
 ];
@@ -211,18 +216,15 @@ fn target_groups_json(cluster: &str, name_label: &str, targets: &[ScrapeTarget])
 /// file, so that a later `paxosctl` command that specifies no Alertmanager does not overwrite the
 /// list and stop alert delivery.
 pub fn alertmanagers_file(alertmanagers: &[Alertmanager]) -> File {
-    File { path: ALERTMANAGERS.to_owned(), text: alertmanager::to_json(alertmanagers) }
-}
-
-/// Returns the Alertmanager addresses that the Prometheus in `dir` sends alerts to.
-pub fn alertmanagers(dir: &Path) -> Vec<String> {
-    alertmanager::addresses_in(&fs::read_to_string(dir.join(ALERTMANAGERS)).unwrap_or_default())
+    File { path: ALERTMANAGERS.to_owned(), text: api::alertmanager::to_json(alertmanagers) }
 }
 
 /// Writes each file under a temporary name and renames it, so that no process reads an incomplete
 /// file. The temporary name does not end in `.json`, because Prometheus watches `*.json`.
 pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
-    for directory in ["prometheus/data", grafana::DATA_DIR, "prometheus/targets"] {
+    for directory in
+        ["prometheus/data", "prometheus/targets", grafana::DATA_DIR, custom::DASHBOARDS_DIR]
+    {
         fs::create_dir_all(dir.join(directory))?;
     }
     // The Prometheus configuration refers to these three target files, so create each missing one
@@ -254,35 +256,45 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
 pub fn commands(dir: &Path, settings: &MonitorSettings) -> [CommandLine; 3] {
     let config = settings.alertmanager_config.as_deref();
     [
-        prometheus_command(dir, &settings.components),
+        prometheus_command(dir, settings, &PrometheusAdditions::default()),
         grafana::command(dir, &settings.components),
         alertmanager_command(dir, settings.alertmanager, config),
     ]
 }
 
-pub fn prometheus_command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
+pub fn prometheus_command(
+    dir: &Path,
+    settings: &MonitorSettings,
+    additions: &PrometheusAdditions,
+) -> CommandLine {
     let dir = dir.join("prometheus");
-    let url = format!("http://{}", settings.prometheus);
-    // How long Prometheus queries keep returning the last sample of a series. With the default of 5
-    // minutes, a leader that died while Prometheus was down would still appear to be the leader.
-    let lookback = 2 * settings.scrape_interval + Duration::from_secs(10);
+    let ComponentSettings { prometheus: listen, scrape_interval, .. } = settings.components;
+    let retention = settings.retention.unwrap_or(DEFAULT_RETENTION);
+    let mut args = vec![
+        format!("--config.file={}", dir.join("prometheus.yml").display()),
+        format!("--storage.tsdb.path={}", dir.join("data").display()),
+        format!("--storage.tsdb.retention.time={}ms", retention.as_millis()),
+        // An unreachable remote write endpoint must not delay a restart by the default minute.
+        "--storage.remote.flush-deadline=5s".to_owned(),
+        format!("--web.listen-address={listen}"),
+        // Disable CORS. By default, any website can read the metrics through the user's browser.
+        "--web.cors.origin=^$".to_owned(),
+    ];
+    // How long queries keep returning the last sample of a series. With the default of 5 minutes,
+    // a node that died while Prometheus was down still has current samples. The operator's own jobs
+    // and rules need that default, because they may run only once in a few minutes.
+    if additions.scrape_configs.is_empty() && additions.rule_files.is_empty() {
+        let lookback = 2 * scrape_interval + Duration::from_secs(10);
+        args.push(format!("--query.lookback-delta={}ms", lookback.as_millis()));
+    }
     CommandLine {
         name: PROMETHEUS,
         binaries: &["prometheus"],
-        args: vec![
-            format!("--config.file={}", dir.join("prometheus.yml").display()),
-            format!("--storage.tsdb.path={}", dir.join("data").display()),
-            format!("--storage.tsdb.retention.time={RETENTION}"),
-            format!("--query.lookback-delta={}ms", lookback.as_millis()),
-            format!("--web.listen-address={}", settings.prometheus),
-            // Disable CORS. By default, any website can read the metrics through the user's
-            // browser.
-            "--web.cors.origin=^$".to_owned(),
-        ],
+        args,
         environment: Vec::new(),
-        listen: settings.prometheus,
+        listen,
         ready_path: "/-/ready",
-        url,
+        url: format!("http://{listen}"),
         install_hint: "Debian: apt install prometheus",
     }
 }
@@ -348,8 +360,9 @@ mod tests {
     fn settings_are_rendered_into_the_files() {
         let files = render(Path::new("/srv/watch"), &SETTINGS, "demo", &[target("n1", "a")]);
         let yml = text(&files, "prometheus/prometheus.yml");
-        for key in ["scrape_interval", "evaluation_interval", "scrape_timeout"] {
-            assert!(yml.contains(&format!("{key}: 1000ms\n")), "{yml}");
+        for key in ["scrape_interval", "scrape_timeout"] {
+            let job_count = yml.matches("- job_name: ").count();
+            assert_eq!(yml.matches(&format!("{key}: 1000ms\n")).count(), job_count, "{yml}");
         }
         let alerts = text(&files, "prometheus/rules/alerts.yml");
         for rules in [alerts, text(&files, "prometheus/rules/recording.yml")] {
@@ -359,7 +372,13 @@ mod tests {
         assert!(
             alerts.contains("}}/runbook{{ else }}monitoring/RUNBOOK.md{{ end }}#paxosnodedown")
         );
-        let command = prometheus_command(Path::new("/srv/watch"), &SETTINGS);
+        let settings = MonitorSettings {
+            components: SETTINGS,
+            alertmanager: SETTINGS.grafana,
+            alertmanager_config: None,
+            retention: None,
+        };
+        let [command, ..] = commands(Path::new("/srv/watch"), &settings);
         assert!(command.args.contains(&"--web.listen-address=127.0.0.1:19090".to_owned()));
         assert!(command.args.contains(&"--query.lookback-delta=12000ms".to_owned()));
     }

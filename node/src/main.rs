@@ -191,6 +191,7 @@ fn run_service(runner: &Runner, verb: Option<Action>, is_check_only: bool) -> Re
             Ok(Request::TestAlert { seconds }) => {
                 print_line(&runner.send_test_alert(Duration::from_secs(seconds))?);
             }
+            Ok(Request::Silence(change)) => runner.change_silences(&change)?,
             _ => bail!(NEEDS_NODE),
         },
         Some(_) => bail!(NEEDS_NODE),

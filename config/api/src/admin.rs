@@ -38,6 +38,14 @@ pub enum Request {
     ChangeUser { revision: u64, name: String, edit: Edit },
     Chaos(Fault),
     TestAlert { seconds: u64 },
+    Silence(SilenceChange),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SilenceChange {
+    Cluster { seconds: u32, operator: String },
+    Hosts { seconds: u32, operator: String, names: Vec<String> },
+    Expire,
 }
 
 /// The id or name of a member. Only a node can resolve a name to an id, because that requires the
@@ -165,6 +173,13 @@ impl Request {
             },
             Request::Chaos(fault) => words!["chaos"; fault.words()],
             Request::TestAlert { seconds } => words!["test-alert", seconds],
+            Request::Silence(SilenceChange::Cluster { seconds, operator }) => {
+                words!["silence", "cluster", seconds, operator]
+            }
+            Request::Silence(SilenceChange::Hosts { seconds, operator, names }) => {
+                words!["silence", "hosts", seconds, operator; names.clone()]
+            }
+            Request::Silence(SilenceChange::Expire) => words!["silence", "expire"],
         }
     }
 
@@ -220,6 +235,18 @@ impl Request {
             ["test-alert", seconds] => {
                 Request::TestAlert { seconds: parse_number("SECONDS", seconds, 0..=u64::MAX)? }
             }
+            ["silence", "cluster", seconds, operator] => Request::Silence(SilenceChange::Cluster {
+                seconds: parse_u32("SECONDS", seconds)?,
+                operator: operator.into(),
+            }),
+            ["silence", "hosts", seconds, operator, ref names @ ..] => {
+                Request::Silence(SilenceChange::Hosts {
+                    seconds: parse_u32("SECONDS", seconds)?,
+                    operator: operator.into(),
+                    names: names.iter().map(|&name| name.into()).collect(),
+                })
+            }
+            ["silence", "expire"] => Request::Silence(SilenceChange::Expire),
             _ => return Err(invalid_arguments(words.first().unwrap_or(&""))),
         })
     }

@@ -72,12 +72,6 @@ pub fn to_json(alertmanagers: &[Alertmanager]) -> String {
     format!("{:#}\n", Value::from_iter(alertmanagers.iter().map(group)))
 }
 
-/// Extracts the addresses from the output of [`to_json`].
-pub fn addresses_in(json: &str) -> Vec<String> {
-    let groups: Vec<Value> = serde_json::from_str(json).unwrap_or_default();
-    groups.iter().filter_map(|group| Some(group["targets"][0].as_str()?.to_owned())).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,8 +79,9 @@ mod tests {
     #[test]
     fn url_gets_a_default_port_and_rejects_passwords() {
         let urls = ["alerts", "http://[::1]:7/", "https://[::1]/behind/proxy/"];
-        let json = to_json(&urls.map(|url| url.parse().unwrap()));
-        assert_eq!(addresses_in(&json), ["alerts:9093", "[::1]:7", "[::1]:443"]);
+        let parsed = urls.map(|url| url.parse::<Alertmanager>().unwrap());
+        let json = to_json(&parsed);
+        assert_eq!(parsed.map(|it| it.address), ["alerts:9093", "[::1]:7", "[::1]:443"]);
         assert!(json.contains("\"/behind/proxy/api/v2/alerts\""), "{json}");
         for invalid_url in ["", "ftp://a", "http://ann:secret@a:1", "a:99999", "a b"] {
             assert!(invalid_url.parse::<Alertmanager>().is_err(), "{invalid_url}");

@@ -9,6 +9,7 @@
 //! - [`start_error`]: why a node cannot start. [`node_texts`]: the same for release 0.3 nodes.
 //! - [`service`]: the settings and status of a gateway or monitor.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
+//! - [`silence`]: alerts that are not sent. [`custom_files`]: the operator's additions to a monitor.
 //! - [`format`](mod@format): formats values for display, and sanitizes strings from hosts.
 //! - [`messages`]: problems and hints, with the commands they suggest.
 
@@ -17,12 +18,14 @@ pub mod alertmanager;
 pub mod backup;
 pub mod backup_job;
 pub mod crash;
+pub mod custom_files;
 pub mod format;
 pub mod last_copy;
 pub mod messages;
 pub mod node_texts;
 pub mod receivers;
 pub mod service;
+pub mod silence;
 pub mod start_error;
 pub mod status;
 pub mod users;

@@ -11,8 +11,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::Alertmanager;
+use crate::custom_files::CustomFilesStatus;
 use crate::format::{duration, parse_sanitized, pluralize, sanitize_word, summarize_names};
 use crate::receivers::Receivers;
+use crate::silence::Silence;
 
 /// The name of the Prometheus component, which is a monitor's only required component.
 pub const PROMETHEUS: &str = "prometheus";
@@ -82,6 +84,9 @@ pub struct MonitorSettings {
     pub components: ComponentSettings,
     pub alertmanager: SocketAddr,
     pub alertmanager_config: Option<PathBuf>,
+    /// How long Prometheus keeps its samples, unless that is the default.
+    #[serde(default)]
+    pub retention: Option<Duration>,
 }
 
 /// Where Prometheus and Grafana listen, and how often Prometheus scrapes.
@@ -168,6 +173,8 @@ pub struct Status {
     pub dashboard_problem: Option<String>,
     /// `None` for a gateway or a release 0.2 monitor.
     pub alerts: Option<AlertStatus>,
+    /// `None` for a gateway or a release 0.3 monitor.
+    pub custom_files: Option<CustomFilesStatus>,
 }
 
 /// Another process of the same gateway: either the new one that an upgrade started, or an old one
@@ -247,7 +254,7 @@ pub enum SiblingState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AlertStatus {
-    /// The names of the critical alerts that are firing.
+    /// The names of the critical alerts that are firing, causes before their symptoms.
     pub critical: Vec<String>,
     /// Where alerts are sent. Empty if they are not sent anywhere.
     pub receivers: Vec<String>,
@@ -259,6 +266,8 @@ pub struct AlertStatus {
     pub last_error: Option<String>,
     /// Why the heartbeat is not being delivered.
     pub heartbeat_problem: Option<String>,
+    /// `None` for a release 0.3 monitor, which does not manage silences.
+    pub silences: Option<Vec<Silence>>,
 }
 
 /// The result of sending a test alert to one receiver.

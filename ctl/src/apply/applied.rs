@@ -83,6 +83,16 @@ impl<'a> Applied<'a> {
         Ok(())
     }
 
+    pub(super) fn has_failed_on(&self, service: Option<&Host>) -> bool {
+        let name = service.map(|host| host.name.as_str());
+        self.failed_services.iter().any(|error| error.host.as_deref() == name)
+    }
+
+    /// Returns whether the operation left no service unfinished.
+    pub fn is_complete(&self) -> bool {
+        self.postponed_upgrades.is_empty() && self.failed_services.is_empty()
+    }
+
     pub fn has_differences(&self) -> bool {
         self.plan.differs() || !self.service_plans.is_empty()
     }
@@ -125,8 +135,10 @@ impl<'a> Applied<'a> {
             self.audit_id.as_deref(),
             merge(self.json(context), extra_json),
         );
-        let is_complete = self.postponed_upgrades.is_empty() && self.failed_services.is_empty();
-        if self.audit_id.is_none() && self.has_changed_services && is_complete && !context.is_json()
+        if self.audit_id.is_none()
+            && self.has_changed_services
+            && self.is_complete()
+            && !context.is_json()
         {
             context.ui.say(format!("{what_was_done}: done"));
         }

@@ -230,6 +230,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
     site.deploy.remove(layout::BACKUP_JOB)?;
     site.deploy.remove(layout::BACKUP_ENVIRONMENT)?;
     site.deploy.remove(layout::ALERT_SECRETS)?;
+    site.deploy.remove(layout::CUSTOM_FILES)?;
     State::change(&site.deploy, |state| {
         state.installation = None;
         state.previous = None;
@@ -357,12 +358,11 @@ pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<(
     }
 }
 
-pub(crate) fn write_alert_secrets(site: &Site, secrets: Option<Secret>) -> Result<()> {
-    match secrets {
-        Some(Secret(text)) => {
-            site.deploy.write(layout::ALERT_SECRETS, node_only_readers(site)?, &text)
-        }
-        None => site.deploy.remove(layout::ALERT_SECRETS),
+/// Replaces or removes a file that only the service's account may read.
+pub(crate) fn write_secret(site: &Site, name: &str, secret: Option<Secret>) -> Result<()> {
+    match secret {
+        Some(Secret(text)) => site.deploy.write(name, node_only_readers(site)?, &text),
+        None => site.deploy.remove(name),
     }
 }
 

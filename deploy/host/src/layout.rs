@@ -13,6 +13,7 @@
 //!   backup.json                 when and how the host sends backups
 //!   backup-environment.json     the secret variables of the backup command
 //!   alert-secrets.json          the secret variables of a monitor's receivers
+//!   custom-files.json           the operator's rules, scrape jobs and dashboards for a monitor
 //!   services.json               the gateways and the monitor, for a node's status page
 //!   state.json                  the confirmed deployment and the previous one
 //!   members.toml  inventory.toml  preset.toml  history.json  audit.ndjson  lock
@@ -33,6 +34,7 @@ pub const ACCESS: &str = config::ACCESS_FILE;
 pub const BACKUP_JOB: &str = "backup.json";
 pub const BACKUP_ENVIRONMENT: &str = "backup-environment.json";
 pub const ALERT_SECRETS: &str = "alert-secrets.json";
+pub const CUSTOM_FILES: &str = api::custom_files::FILE;
 pub const MEMBERS: &str = "members.toml";
 pub const INVENTORY: &str = "inventory.toml";
 pub const PRESET: &str = "preset.toml";

@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Increment this whenever a message changes.
-pub const VERSION: u32 = 13;
+pub const VERSION: u32 = 14;
 /// The first line that `serve` prints consists of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -94,6 +94,7 @@ requests! {
     RunProbe -> Probe, needs_lock: false;
     FindProgram -> bool, needs_lock: false;
     CheckAlertmanagerConfig -> ConfigVerdict, needs_lock: false;
+    RunPromtool -> Option<Output>, needs_lock: false;
     Connect -> Reachability, needs_lock: false;
     Exec -> Output, needs_lock: false;
     AskNode -> Output, needs_lock: false;
@@ -116,6 +117,7 @@ requests! {
     WriteBackupJob -> (), needs_lock: true;
     WriteAlertSecrets -> (), needs_lock: true;
     ChangeReceivers -> (), needs_lock: true;
+    WriteCustomFiles -> (), needs_lock: true;
     SetUp -> Boot, needs_lock: true;
     Select -> (), needs_lock: true;
     Start -> Started, needs_lock: true;
@@ -140,6 +142,10 @@ impl AnyRequest {
             AnyRequest::Exec(Exec { seconds, .. })
             | AnyRequest::AskNode(AskNode { seconds, .. }) => seconds.saturating_add(2),
             AnyRequest::Put(put) => 30 + put.bytes / BYTES_PER_SECOND_MIN,
+            AnyRequest::RunPromtool(RunPromtool { text, .. })
+            | AnyRequest::WriteCustomFiles(WriteCustomFiles(Some(text))) => {
+                30 + text.0.len() as u64 / BYTES_PER_SECOND_MIN
+            }
             AnyRequest::Wipe(_) => 3600,
             // Effectively unlimited: a stalled download is aborted much earlier, and `logs -f` runs
             // until the user interrupts it.

@@ -148,6 +148,7 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         AnyRequest::CheckAlertmanagerConfig(it) => {
             respond_with(it, |it| alerting::check_config(site, &it))
         }
+        AnyRequest::RunPromtool(it) => respond_with(it, |it| alerting::run_promtool(site, &it)),
         AnyRequest::Connect(it) => respond_with(it, |it| {
             let listeners = network::listeners().into_iter().map(|(address, _)| address).collect();
             Ok(Reachability { connections: network::connect_all(&it.0), listeners })
@@ -200,7 +201,10 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
             respond_with(it, |it| alerting::change_receivers(site, it))
         }
         AnyRequest::WriteAlertSecrets(it) => {
-            respond_with(it, |it| install::write_alert_secrets(site, it.0))
+            respond_with(it, |it| install::write_secret(site, layout::ALERT_SECRETS, it.0))
+        }
+        AnyRequest::WriteCustomFiles(it) => {
+            respond_with(it, |it| install::write_secret(site, layout::CUSTOM_FILES, it.0))
         }
         AnyRequest::SetUp(it) => respond_with(it, |it| install::set_up(site, it.0)),
         AnyRequest::Select(it) => respond_with(it, |it| supervisor::select(site, it.0)),

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use api::custom_files::{CustomFiles, Manifest};
 use config::StoreVersions;
 
 use crate::agent::socket::{AgentRequest, Report, Running};
@@ -63,6 +64,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
             environment: deploy.digest(layout::BACKUP_ENVIRONMENT),
         },
         alert_secrets_digest: deploy.digest(layout::ALERT_SECRETS),
+        custom_files: read_manifest(site),
         supervisor: describe_supervisor(site, &state, report.as_ref(), request),
         data_volume: volume::compare(site, &state),
         data_disk: diagnosis::disk_space(&site.data.path),
@@ -124,6 +126,15 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         }
     }
     Ok(survey)
+}
+
+/// A corrupt file gets a revision that no inventory has, so that `up` replaces it.
+fn read_manifest(site: &Site) -> Manifest {
+    let Ok(file) = site.deploy.open(layout::CUSTOM_FILES) else { return Manifest::default() };
+    match serde_json::from_reader::<_, CustomFiles>(std::io::BufReader::new(file)) {
+        Ok(files) => files.manifest,
+        Err(_) => Manifest { revision: "corrupt".to_owned(), names: Vec::new() },
+    }
 }
 
 impl Machine {

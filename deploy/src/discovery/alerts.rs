@@ -1,13 +1,13 @@
 //! Alert delivery from the monitor to its receivers: reads the receivers' secrets, checks the
-//! Alertmanager configuration, and sends test alerts.
+//! Alertmanager configuration, sends test alerts, and changes silences.
 
 use std::time::Duration;
 
-use api::admin::Request;
+use api::admin::{Request, SilenceChange};
 use api::format::{parse_sanitized, sanitize_text};
 use api::receivers::redact_urls;
-use api::service::Delivery;
-use hosts::{Alerts, Inventory};
+use api::service::{Delivery, Status};
+use hosts::{Alerts, Host, Inventory};
 use paxos_host::protocol::{AskNode, CheckAlertmanagerConfig, ConfigVerdict, FindProgram, Secret};
 
 use crate::artifacts::{environment, render};
@@ -15,6 +15,7 @@ use crate::digest;
 use crate::discovery::facts::Facts;
 use crate::error::{Error, Kind, Result};
 use crate::remote::fleet::Member;
+use crate::role::report::{self, Report};
 
 /// The alert receivers' secrets that should be installed on the monitor.
 pub(crate) enum WantedSecrets {
@@ -38,7 +39,7 @@ pub(crate) fn wanted_secrets(Alerts { receivers, environment }: &Alerts) -> Resu
         return Ok(WantedSecrets::Unknown(error));
     };
     secrets.retain(|name, _| receivers.variables().any(|used| used == name));
-    if let Err(cause) = receivers.resolve(&secrets) {
+    if let Err(cause) = monitoring::monitor::alertmanager::resolve(receivers, &secrets) {
         return Err(error.because(cause).hint(format!("fix {}", path.display())));
     }
     let json = serde_json::to_string(&secrets).expect("all keys are strings");
@@ -59,15 +60,17 @@ pub(crate) fn secrets_differ(alerts: &Alerts, facts: &Facts) -> Result<bool> {
 
 /// Fails if Alertmanager would not start with the `alertmanager_config` file. If `amtool` is not
 /// installed on the host, checks only that the monitor can read the file.
-pub async fn check_custom_config(inventory: &Inventory, member: &Member) -> Result<()> {
+///
+/// Returns whether there is such a file, and it does not have our inhibition rules.
+pub async fn check_custom_config(inventory: &Inventory, member: &Member) -> Result<bool> {
     let Some(path) = member.host.monitor().and_then(|it| it.alertmanager_config.as_ref()) else {
-        return Ok(());
+        return Ok(false);
     };
     let path = path.display().to_string();
     let setup = render::setup(inventory, &member.host);
     let check = CheckAlertmanagerConfig { path: path.clone(), setup };
     let (cause, hint) = match member.call("check the Alertmanager configuration", check).await? {
-        ConfigVerdict::Usable => return Ok(()),
+        ConfigVerdict::Usable { has_inhibit_rules } => return Ok(!has_inhibit_rules),
         ConfigVerdict::Hidden { directory } => (
             format!("the monitor's systemd unit hides {directory}"),
             "move the file to a directory such as /etc, and update `alertmanager_config`",
@@ -98,4 +101,33 @@ pub async fn send_test(member: &Member, timeout: Duration) -> Result<Vec<Deliver
     parse_sanitized(&output.stdout).map_err(|_| {
         member.session.error(Kind::Remote, action).because(sanitize_text(output.stderr.trim()))
     })
+}
+
+/// Asks the monitor on `host` to create or remove silences.
+pub async fn change_silences(
+    inventory: &Inventory,
+    host: &Host,
+    change: SilenceChange,
+) -> Result<()> {
+    let fleet = report::connect(inventory, host).await?;
+    let member = &fleet.members[0];
+    let error = |cause: &str| Error::new(Kind::Remote, cause).on(&*host.name);
+    let can_silence =
+        |status: &Status| status.alerts.as_ref().is_some_and(|it| it.silences.is_some());
+    match report::read_through_ssh(member).await? {
+        Report::Running(status) if can_silence(&status) => {}
+        Report::Unresponsive => return Err(error("it is not responding")),
+        // A stopped monitor's silences are removed by the command that starts it.
+        Report::Running(_) | Report::Stopped if change == SilenceChange::Expire => return Ok(()),
+        Report::Running(_) => return Err(error("its release is too old to create silences")),
+        Report::Stopped => return Err(error("it is not running")),
+    }
+    let seconds = 3 * inventory.monitoring.scrape_interval.as_secs() + 45;
+    let arguments = Request::Silence(change).arguments();
+    let output = member.call("change the silences", AskNode { arguments, seconds }).await?;
+    if output.status != 0 {
+        let cause = sanitize_text(output.stderr.trim().trim_start_matches("error: "));
+        return Err(error(&format!("{cause:.300}")));
+    }
+    Ok(())
 }

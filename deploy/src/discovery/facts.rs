@@ -56,6 +56,9 @@ pub struct Facts {
     pub backup_job: BackupDigests,
     #[serde(skip)]
     pub alert_secrets_digest: Option<String>,
+    /// Describes a monitor's custom files.
+    #[serde(skip)]
+    pub custom_files: api::custom_files::Manifest,
     /// The part of the current deployment's settings that the node reads only at startup.
     #[serde(skip)]
     pub settings: String,
@@ -335,6 +338,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         files: survey.digests,
         backup_job: survey.backup_job,
         alert_secrets_digest: survey.alert_secrets_digest,
+        custom_files: survey.custom_files,
         history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
         previous: survey.previous.map(|(deployment, text)| PreviousDeployment { deployment, text }),
         previous_store_versions: survey.previous_store_versions,

@@ -100,6 +100,17 @@ impl Operation<'_> {
     pub fn sends_members(self) -> bool {
         matches!(self, Self::Up { .. } | Self::Reload | Self::Member(_) | Self::Restore { .. })
     }
+
+    /// Returns whether the operation can start a host that an operator has stopped.
+    pub fn may_start_hosts(self) -> bool {
+        use Operation::*;
+        match self {
+            Up { .. } | Start | Restart | RollBack | Member(_) | Restore { .. } | Skip { .. } => {
+                true
+            }
+            Reload | Finish | Reboot { .. } | Stop { .. } | Destroy => false,
+        }
+    }
 }
 
 impl<'a> Request<'a> {

@@ -50,6 +50,7 @@ execution_order! {
     Step::Reboot { .. },
     // A rollback does not restore a monitor's receivers, so they change after the confirmation.
     Step::ChangeReceivers,
+    Step::WriteCustomFiles { .. },
     // Change the membership and the settings in the log.
     Step::CatchUp,
     Step::Promote,

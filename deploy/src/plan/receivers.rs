@@ -43,7 +43,7 @@ pub(super) fn add_steps(
 /// Returns whether the new process needs the new receivers from its start.
 fn must_change_first(host: &Host, facts: &Facts) -> bool {
     // The previous deployment ignores the new receivers, because it uses its own file.
-    let leaves_custom_config = has_custom_config(facts) && !wants_custom_config(host);
+    let leaves_custom_config = has_custom_config(facts) && !host.has_alertmanager_config();
     // With broken receivers, no deployment would become healthy.
     let is_not_alerting = facts.service_status.as_ref().is_some_and(|status| {
         status.problem.is_some() && status.alerts.as_ref().is_some_and(|it| it.receivers.is_empty())
@@ -56,14 +56,10 @@ fn must_change_first(host: &Host, facts: &Facts) -> bool {
 /// Returns whether the inventory replaces the monitor's receivers with an `alertmanager_config` that
 /// no confirmed deployment uses yet.
 pub(super) fn await_deployment(host: &Host, facts: &Facts) -> bool {
-    wants_custom_config(host)
+    host.has_alertmanager_config()
         && (!has_custom_config(facts) || facts.supervisor.unconfirmed.is_some())
 }
 
 fn has_custom_config(facts: &Facts) -> bool {
     facts.values.setting("alertmanager_config").is_some()
-}
-
-fn wants_custom_config(host: &Host) -> bool {
-    host.monitor().is_some_and(|monitor| monitor.alertmanager_config.is_some())
 }

@@ -1,6 +1,6 @@
 //! Plans each operation for a single gateway or monitor, using the same steps as for nodes.
 
-use api::messages::{Verb, message};
+use api::messages::{Message, Verb, message};
 use api::service::Access;
 use hosts::{Host, Inventory, Role};
 
@@ -11,17 +11,19 @@ use super::{
     Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, draining,
     needs_stop, operators, receivers,
 };
+use crate::artifacts::custom_files::{self, Wanted};
 use crate::discovery::facts::{AllFacts, Data, Facts};
 use crate::error::{Error, Kind, Result};
 use crate::remote::diagnosis;
 use crate::{digest, layout, role};
 
-/// Returns the plan for one gateway or monitor. | The request's inventory must list only cluster
+/// Returns the plan for one gateway or monitor. The request's inventory must list only cluster
 /// members in `hosts`. `all_facts` must include `host`'s current state.
 pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> Result<Plan> {
     let (inventory, facts) = (request.desired.inventory, &all_facts[&host.id]);
     let is_claimed = check_deploy_dir(inventory, host, facts)?;
     let mut host_plan = HostPlan::untouched(host, facts);
+    let mut notes = Vec::new();
     let goal = match request.operation {
         Operation::Up { .. } => {
             if let Some(issue) = facts.problems.first() {
@@ -31,6 +33,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             host_plan = draining::plan_up(&request.desired, host, facts)?;
             host_plan.steps.extend((!is_claimed).then_some(Step::Claim));
             receivers::add_steps(&mut host_plan, inventory, host, facts)?;
+            notes.extend(send_custom_files(&mut host_plan, host, facts)?);
             ensure_data_dir_moves_alone(host, facts, &host_plan)?;
             operators::record_change(&mut host_plan, all_facts);
             Goal::Inventory
@@ -77,7 +80,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
     let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
     let name = &host.name;
     let note = |problem| message!("{name} is not healthy: {problem}").about(name);
-    let mut notes = Vec::from_iter(problem.filter(|_| host_plan.steps.is_empty()).map(note));
+    notes.extend(problem.filter(|_| host_plan.steps.is_empty()).map(note));
     if matches!(request.operation, Operation::Reload) && receivers::await_deployment(host, facts) {
         let up = Verb::Up.on(name);
         notes.push(message!(
@@ -131,6 +134,31 @@ fn send_access(
     }
     operators::record_change(host_plan, all_facts);
     Ok(())
+}
+
+/// Adds the step that sends a monitor its custom files, if they have changed. Returns a note if
+/// this machine does not have them.
+fn send_custom_files(
+    host_plan: &mut HostPlan,
+    host: &Host,
+    facts: &Facts,
+) -> Result<Option<Message>> {
+    let Some(monitor) = host.monitor() else { return Ok(None) };
+    match custom_files::read(monitor, &facts.custom_files)? {
+        Wanted::Known(files) => {
+            let manifest = custom_files::manifest(&files);
+            if facts.custom_files != manifest {
+                host_plan.steps.push(Step::WriteCustomFiles { names: manifest.names });
+            }
+            Ok(None)
+        }
+        Wanted::Unknown(path) => {
+            let (name, path) = (&host.name, path.display());
+            Ok(Some(message!(
+                "{name} keeps all its custom files, because this machine cannot read {path}"
+            )))
+        }
+    }
 }
 
 fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {

@@ -79,6 +79,8 @@ pub enum Step {
     Reboot { machine: u32 },
     /// Replace a monitor's alert receivers and their secrets, unless the monitor rejects them.
     ChangeReceivers,
+    /// Replace a monitor's custom files with those in `names`, and wait until it has loaded them.
+    WriteCustomFiles { names: Vec<String> },
     /// Wait until the new node has caught up.
     CatchUp,
     /// Promote the learner to voter.
@@ -215,6 +217,14 @@ impl Step {
             Step::ChangeReceivers => {
                 let text = "update the alert receivers and their secrets";
                 describe(Update, text, text)
+            }
+            Step::WriteCustomFiles { names } if names.is_empty() => {
+                let text = "remove the custom rules, scrape jobs, remote write and dashboards";
+                describe(Remove, text, text)
+            }
+            Step::WriteCustomFiles { names } => {
+                let text = format!("send the custom files: {}", names.join(", "));
+                describe(Update, "send the custom files", &text)
             }
             Step::WriteAccess { reloads } => {
                 let text = match role {
@@ -405,6 +415,7 @@ impl Step {
             | Step::SetUpSupervisor { .. }
             | Step::WriteAlertSecrets
             | Step::ChangeReceivers
+            | Step::WriteCustomFiles { .. }
             | Step::WriteAccess { .. }
             | Step::SetUpBackups { .. }
             | Step::Format => true,

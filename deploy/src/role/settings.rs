@@ -53,6 +53,7 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
         // Bind to localhost, because anyone who can reach this port can silence alerts.
         alertmanager: (Ipv4Addr::LOCALHOST, monitor.alertmanager_port).into(),
         alertmanager_config: monitor.alertmanager_config.clone(),
+        retention: monitor.retention,
     }
 }
 
@@ -141,18 +142,26 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
             ("listen.alertmanager", service.alertmanager.to_string()),
             ("scrape_interval", duration(service.components.scrape_interval.as_millis() as u64)),
             (
+                "retention",
+                service.retention.map(|it| duration(it.as_millis() as u64)).unwrap_or_default(),
+            ),
+            (
                 "alertmanager_config",
                 service.alertmanager_config.unwrap_or_default().display().to_string(),
             ),
         ]),
     }
     let access: Access = toml::from_str(access).unwrap_or_default();
-    let Receivers { webhook, slack, mail, heartbeat } = access.receivers;
-    for (name, url) in
-        [("alerts.webhook", webhook), ("alerts.slack", slack), ("alerts.heartbeat", heartbeat)]
-    {
+    let Receivers { webhook, slack, mail, heartbeat, proxy, no_proxy } = access.receivers;
+    for (name, url) in [
+        ("alerts.webhook", webhook),
+        ("alerts.slack", slack),
+        ("alerts.heartbeat", heartbeat),
+        ("alerts.proxy", proxy),
+    ] {
         values.extend(url.map(|url| (name, without_secret(&url))));
     }
+    values.push(("alerts.no_proxy", no_proxy.join(", ")));
     values.extend(
         mail.map(|Mail { to, server, .. }| ("alerts.mail", format!("{to} through {server}"))),
     );

@@ -1,10 +1,10 @@
 # An alert is `critical` if applications are failing or reading wrong data, or if that would go undetected.
 # Critical alerts should page an engineer. All others can wait until working hours.
 groups:
-  # One outage fires only one of these alerts. Causes have a lower `rank` than their symptoms, and an alert
-  # is suppressed while a lower-ranked alert is firing, and for 15 s afterward. Causes are listed first in
-  # this group, and their `for` is no longer than that of their symptoms, so they fire first. A pending
-  # alert suppresses nothing: a flapping cause never fires, so its symptom has to report the outage.
+  # One outage usually fires several of these alerts. Causes have a lower `rank` than their symptoms, and
+  # Alertmanager sends only the cause: see alertmanager/inhibit-rules.yml. The `for` of a cause is no longer
+  # than that of its symptoms, so that it fires first. An alert with `scope: gateways` is never the cause of
+  # an alert about the nodes.
   - name: paxos-outages
     interval: 5s
     rules:
@@ -29,9 +29,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxosstatedivergence"
 
       - alert: PaxosQuorumLost
-        expr: |
-          (cluster:paxos_quorum_headroom:min < 0 or cluster:up:sum == 0)
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank="1"}[15s])
+        expr: cluster:paxos_quorum_headroom:min < 0 or cluster:up:sum == 0
         for: 30s
         labels: {severity: critical, rank: "2"}
         annotations:
@@ -41,9 +39,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxosquorumlost"
 
       - alert: PaxosNoLeader
-        expr: |
-          cluster:paxos_is_leader:max == 0 and on (cluster) cluster:paxos_quorum_headroom:min >= 0
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-2]"}[15s])
+        expr: cluster:paxos_is_leader:max == 0 and on (cluster) cluster:paxos_quorum_headroom:min >= 0
         for: 30s
         labels: {severity: critical, rank: "3"}
         annotations:
@@ -55,7 +51,6 @@ groups:
       - alert: PaxosReadOnly
         expr: |
           max by (cluster) (paxos_read_only and on (cluster, node) up{job="paxos"} == 1) == 1
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-3]"}[15s])
         for: 30s
         labels: {severity: critical, rank: "4"}
         annotations:
@@ -69,7 +64,6 @@ groups:
         expr: |
           cluster_node:paxos_store_bytes:full and paxos_store_bytes > 0.9 * paxos_store_limit_bytes
             and on (cluster, node) up{job="paxos"} == 1
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-3]"}[15s])
         for: 40s
         labels: {severity: critical, rank: "4"}
         annotations:
@@ -82,7 +76,6 @@ groups:
         # The metric is 0 without TLS.
         expr: |
           min by (cluster) (paxos_certificate_expiry_time_seconds > 0 and on (cluster, node) up{job="paxos"} == 1) < time()
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-3]"}[15s])
         for: 30s
         labels: {severity: critical, rank: "4"}
         annotations:
@@ -96,7 +89,6 @@ groups:
           max by (cluster) (paxos_proposals_pending and on (cluster, node) up{job="paxos"} == 1) > 0
             and on (cluster)
           max by (cluster) (idelta(paxos_chosen_slot[90s]) and on (cluster, node) up{job="paxos"} == 1) == 0
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-4]"}[15s])
         for: 30s
         labels: {severity: critical, rank: "5"}
         annotations:
@@ -109,9 +101,8 @@ groups:
         # A lone gateway may have been shut down along with the applications on its machine.
         expr: |
           count by (cluster) (up{job="paxos-gateway"}) >= 2 and max by (cluster) (up{job="paxos-gateway"}) == 0
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-5]"}[15s])
         for: 50s
-        labels: {severity: critical, rank: "6"}
+        labels: {severity: critical, rank: "6", scope: gateways}
         annotations:
           summary: "{{ $labels.cluster }}: all {{ $value }} gateways are down"
           description: "No application that uses a gateway can reach the cluster."
@@ -119,9 +110,7 @@ groups:
           runbook_url: "monitoring/RUNBOOK.md#paxosallgatewaysdown"
 
       - alert: PaxosGatewayReachesNoNode
-        expr: |
-          cluster_instance:paxos_gateway_serving_nodes:state == 0
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-5]"}[15s])
+        expr: cluster_instance:paxos_gateway_serving_nodes:state == 0
         for: 50s
         labels: {severity: critical, rank: "6"}
         annotations:
@@ -135,19 +124,32 @@ groups:
         # are running too.
         expr: |
           up{job="paxos-gateway"} == 0 and on (cluster, gateway) paxos_monitor_gateway_host_up == 1
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-6]"}[15s])
         for: 50s
-        labels: {severity: critical, rank: "7"}
+        labels: {severity: critical, rank: "7", scope: gateways}
         annotations:
           summary: "{{ $labels.cluster }}: the gateway {{ $labels.gateway }} is stopped or frozen, but its machine is up"
           description: "Applications on this machine cannot reach the cluster."
           command: "paxosctl logs -n {{ $labels.gateway }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewaydead"
 
-      - alert: PaxosRequestsKeepFailing
+      - alert: PaxosGatewayRestarting
+        # An installed gateway also counts its crashes, so that upgrades and planned restarts are ignored.
         expr: |
-          cluster_limit:paxos_limit_refusals:rate25s > 0
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-6]"}[15s])
+          up{job="paxos-gateway"} and on (job, instance) (
+            changes(process_start_time_seconds[5m]) >= 3 and changes(process_start_time_seconds[2m]) > 0
+              unless on (job, instance)
+            (max_over_time(paxos_gateway_recent_crashes[2m]) < 3 and on (job, instance) last_over_time(paxos_gateway_info[2m]))
+          )
+        for: 30s
+        labels: {severity: critical, rank: "7", scope: gateways}
+        annotations:
+          summary: "{{ $labels.cluster }}: the gateway {{ or $labels.gateway $labels.instance }} keeps crashing"
+          description: "It has restarted at least 3 times in 5 minutes. Each time, the applications on this machine lose their connections, and do not learn whether their last writes were executed."
+          command: "paxosctl {{ with $labels.gateway }}logs -n {{ . }} --since 15m{{ else }}status{{ end }}"
+          runbook_url: "monitoring/RUNBOOK.md#paxosgatewayrestarting"
+
+      - alert: PaxosRequestsKeepFailing
+        expr: cluster_limit:paxos_limit_refusals:rate25s > 0
         for: 50s
         labels: {severity: critical, rank: "7"}
         annotations:
@@ -166,7 +168,6 @@ groups:
             or rate(paxos_gateway_closed_clients_total{reason=~"too_many_clients|memory|refused|no_service"}[25s])
             or irate(paxos_gateway_closed_clients_total{reason=~"too_many_clients|memory|refused|no_service"}[90s])
           ) > 0
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-7]"}[15s])
         for: 50s
         labels: {severity: critical, rank: "8"}
         annotations:
@@ -184,7 +185,6 @@ groups:
             + sum by (cluster, node) (irate(paxos_client_requests_total{op=~"read|write",code="ok"}[90s]))
           ) > 0.01
             and on (cluster, node) up{job="paxos"} == 1
-          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-8]"}[15s])
         for: 50s
         labels: {severity: critical, rank: "9"}
         annotations:
@@ -208,6 +208,28 @@ groups:
           description: "Applications could be failing without any other alert. Either the Prometheus machine is missing from `scrape_from`, Prometheus has no target files, or its disk is full."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosmonitorblind"
+
+      - alert: PaxosOutageInhibitor
+        # Extends the inhibition by a cause, which Alertmanager applies only while that cause is firing:
+        # - after its end, because rate-based symptoms last a little longer and would page after the repair;
+        # - before its start, if another alert has just ended. A worse outage can replace the first one, as
+        #   when a cluster without a leader loses its quorum, and that must not be sent as "resolved".
+        # Otherwise a pending cause inhibits nothing: if it flaps, its symptom has to report the outage.
+        expr: |
+          group by (cluster, rank, scope) (
+              last_over_time(ALERTS{alertname=~"Paxos.+",severity="critical",alertstate="firing"}[45s])
+            or
+              ALERTS{alertname=~"Paxos.+",severity="critical",alertstate="pending"} and on (cluster) (
+                last_over_time(ALERTS{alertname=~"Paxos.+",severity="critical",alertstate="firing"}[70s])
+                  unless ALERTS{alertstate="firing"}
+              )
+          )
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.cluster }}: notifications for the symptoms of an outage are inhibited"
+          description: "This alert is only an input for the inhibition rules of Alertmanager. Do not send it to a receiver."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosoutageinhibitor"
 
   - name: paxos-availability
     interval: 5s

@@ -6,6 +6,7 @@
 use api::format::{pluralize, sanitize_word, summarize_names};
 use api::messages::{Command, Verb, message};
 use api::service::{AlertStatus, Role, Status};
+use api::silence::{Scope, Silence};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
@@ -86,6 +87,11 @@ impl Services {
         self.monitor()?.status()?.alerts.as_ref()
     }
 
+    /// Returns the active silences that the monitor reports.
+    pub(super) fn silences(&self) -> &[Silence] {
+        self.alerts().and_then(|alerts| alerts.silences.as_deref()).unwrap_or_default()
+    }
+
     /// Returns how much it matters that the status of `service` could not be read. A gateway's
     /// machine also runs its clients, so nobody is affected if it is off. But if all gateways are
     /// off, that is unlikely to be intentional.
@@ -115,6 +121,8 @@ impl Services {
             Some("its monitor is not working")
         } else if monitor.is_broken() || monitor.is_off() || self.has_lost_receivers() {
             Some("nobody will be paged")
+        } else if self.silences().iter().any(|silence| silence.scope == Scope::Cluster) {
+            Some("its alerts are silenced")
         } else {
             self.alerts().and_then(delivery_impact)
         }
@@ -159,6 +167,11 @@ impl Services {
                 let advice = message!(Verb::Up.on(name), " applies those of the inventory");
                 found.push(Problem::new(Severity::Degrades, cause).advise(advice));
             }
+            if service.role == Role::Monitor {
+                found.extend(
+                    self.silences().iter().filter_map(|it| self.obsolete_silence(name, it, view)),
+                );
+            }
             if view.statuses.iter().all(|node| node.version_and_build() != status.release) {
                 let cause = format!("{name} runs a different release than the nodes");
                 let problem = Problem::new(Severity::Warning, cause).related(Relation::NeedsLeader);
@@ -167,6 +180,32 @@ impl Services {
             problems.extend(found.into_iter().map(|problem| problem.about(name)));
         }
         problems
+    }
+
+    /// Reports the silence of a planned stop if its hosts are running again, because it would hide
+    /// their next failure.
+    fn obsolete_silence(
+        &self,
+        monitor: &str,
+        silence: &Silence,
+        view: &View<'_>,
+    ) -> Option<Problem> {
+        let mut running_gateways = self.gateways().filter(|it| it.status().is_some());
+        let (is_running, severity) = match silence.scope {
+            Scope::Cluster => (view.leader.is_some(), Severity::Degrades),
+            Scope::AllGateways => (running_gateways.next().is_some(), Severity::Warning),
+            Scope::Gateway => {
+                (running_gateways.any(|it| it.name == silence.name), Severity::Warning)
+            }
+            Scope::Node => {
+                (view.statuses.iter().any(|it| it.name == silence.name), Severity::Warning)
+            }
+            Scope::Other => return None,
+        };
+        let cause =
+            format!("alerts for {} are still silenced after a planned stop", silence.subject());
+        let advice = message!(Verb::Start.on(monitor), " removes the silence");
+        is_running.then(|| Problem::new(severity, cause).advise(advice))
     }
 }
 
@@ -224,6 +263,15 @@ fn monitor_problems(name: &str, status: &Status) -> Vec<Problem> {
             Verb::Check.on(name),
             " tests its connections"
         )));
+    }
+    if let Some(why) = status.custom_files.as_ref().and_then(|it| it.problem.as_ref()) {
+        let cause = format!("{name} is running without its custom files: {why:.300}");
+        let advice = message!(
+            "if the cause is on its host, fix it and run ",
+            Verb::Restart.on(name),
+            ". Otherwise fix the files, and deploy them again"
+        );
+        problems.push(Problem::new(Severity::Warning, cause).advise(advice));
     }
     if let Some(why) = &status.dashboard_problem {
         problems.push(Problem::new(Severity::Warning, format!("{why:.300}")).advise(details()));

@@ -1,6 +1,7 @@
 //! The wording of a [`ClusterStatus`], shared by the terminal and the status page.
 
 use api::format::{duration, group_digits, pluralize, size, summarize_names};
+use api::silence::Silence;
 use api::status::NodeStatus;
 
 use super::services::{self, ServiceState};
@@ -124,6 +125,10 @@ impl ClusterStatus {
                 names => Some(format!("alerts go to {:.100}", summarize_names(names, names.len()))),
             });
             facts.extend(services::firing(alerts).map(|names| format!("firing: {names}")));
+        }
+        if let silences @ [_, ..] = self.services.silences() {
+            let names = summarize_names(silences.iter().map(Silence::describe), silences.len());
+            facts.push(format!("silenced: {names}"));
         }
         let risks = Vec::from_iter(self.insecure.iter().map(|setting| describe_risk(setting)));
         facts.extend((!risks.is_empty()).then(|| format!("INSECURE: {}", risks.join(", "))));

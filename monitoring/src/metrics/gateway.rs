@@ -6,6 +6,8 @@ table! {
     INFO = gauge("paxos_gateway_info",
         "Always 1. The label contains the cluster's name. Only an installed gateway exports it.")
         .by(&["cluster_name"]);
+    RECENT_CRASHES = gauge("paxos_gateway_recent_crashes",
+        "Number of processes that started in the last 5 minutes and crashed. Only an installed gateway counts them.");
     SERVING_NODES = gauge("paxos_gateway_serving_nodes",
         "Number of node addresses that respond to the gateway and can serve requests.");
     CLIENTS = gauge("paxos_gateway_clients", "Connected clients.");

@@ -23,9 +23,11 @@ pub const OVERVIEW: &str = include_str!("../../grafana/dashboards/cluster.json")
 /// The dashboard with all metrics.
 pub const DETAILS: &str = include_str!("../../grafana/dashboards/details.json");
 
-const OVERVIEW_UID: &str = "paxos-cluster";
-const DETAILS_UID: &str = "paxos-details";
+pub const OVERVIEW_UID: &str = "paxos-cluster";
+pub const DETAILS_UID: &str = "paxos-details";
 const DATA_SOURCE_UID: &str = "paxos-prometheus";
+/// The data source for jobs with Prometheus' default scrape interval.
+pub const SLOW_DATA_SOURCE_UID: &str = "paxos-prometheus-1m";
 
 /// The path and template for each Grafana configuration file. [`files`] substitutes the actual
 /// settings.

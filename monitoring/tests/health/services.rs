@@ -1,6 +1,7 @@
 //! How each state of a gateway or the monitor affects the verdict.
 
 use api::service::{AlertStatus, Role, Status};
+use api::silence::{Scope, Silence};
 use monitoring::health::{Expectations, Observations, Problem, evaluate};
 use monitoring::sample::{Failure, ServiceSample};
 
@@ -89,6 +90,30 @@ fn each_state_of_the_monitor() {
     let row =
         |(name, it)| format!("{name}\n{}", summary(&observe(vec![("monitor", Role::Monitor, it)])));
     insta::assert_snapshot!(String::from_iter(outcomes.into_iter().map(row)));
+}
+
+#[test]
+fn silence_that_outlasts_its_planned_stop_is_reported() {
+    for (scope, name, is_reported, exit) in [
+        (Scope::Cluster, "", true, "exit 12"),
+        (Scope::AllGateways, "", true, "exit 0"),
+        (Scope::Gateway, "gw", true, "exit 0"),
+        (Scope::Node, "n1", true, "exit 0"),
+        (Scope::Node, "n9", false, "exit 0"),
+        (Scope::Other, "job=mine", false, "exit 0"),
+    ] {
+        let silence = Silence { scope, name: name.to_owned(), remaining_seconds: 60 };
+        let monitor =
+            running(None, AlertStatus { silences: Some(vec![silence]), ..AlertStatus::default() });
+        let services = vec![("gw", Role::Gateway, ready()), ("monitor", Role::Monitor, monitor)];
+        let summary = summary(&observe(services));
+        assert_eq!(
+            summary.contains("start -n monitor` removes the silence"),
+            is_reported,
+            "{summary}"
+        );
+        assert!(summary.contains(exit), "{summary}");
+    }
 }
 
 #[test]

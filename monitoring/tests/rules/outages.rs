@@ -1,11 +1,13 @@
-//! Checks that each outage fires exactly one critical alert, and that benign events fire none.
+//! Checks that each outage sends exactly one critical alert, and that benign events send none.
 //!
 //! Each case modifies the metrics of a healthy cluster with three nodes and two gateways. promtool
-//! evaluates the rules on a simulated clock.
+//! evaluates the rules on a simulated clock, and recording rules stand in for Alertmanager's
+//! inhibition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use monitoring::monitor::alertmanager::{INHIBIT_RULES, INHIBITOR_ALERT};
 use serde_json::{Value, json};
 
 use super::{ALERTS, RECORDING, panels, promtool};
@@ -13,7 +15,7 @@ use super::{ALERTS, RECORDING, panels, promtool};
 /// The timeline of each case, in seconds. The fault starts at 0.
 const START: i32 = -120;
 const REPAIR: i32 = 120;
-const END: i32 = 210;
+const END: i32 = 255;
 
 const NODES: &[&str] = &["n1", "n2", "n3"];
 const GATEWAYS: &[&str] = &["g1", "g2"];
@@ -64,6 +66,8 @@ impl Second {
         it.set(&["n1"], "paxos_is_leader", 1).set(&["n2", "n3"], "paxos_is_leader", 0);
         it.count(NODES, "paxos_chosen_slot", 100).count(NODES, OK, 1_000);
         it.set(GATEWAYS, "up", 1).set(GATEWAYS, "paxos_gateway_serving_nodes", 3);
+        it.set(GATEWAYS, "paxos_gateway_info", 1).set(GATEWAYS, "paxos_gateway_recent_crashes", 0);
+        it.set(GATEWAYS, "process_start_time_seconds", -1_000);
         it
     }
 
@@ -110,10 +114,21 @@ impl Second {
         self.set(NODES, "paxos_proposals_pending", 0).stall(NODES).partition(GATEWAYS)
     }
 
-    /// The nodes crash every 7 s, and are down for 2 s.
+    fn lose_quorum(&mut self) -> &mut Self {
+        self.lose_leader().power_off(&["n1", "n2"])
+    }
+
+    fn lose_quorum_later(&mut self) -> &mut Self {
+        self.when(self.now >= WORSENING, Second::lose_quorum)
+    }
+
+    /// The nodes or gateways crash every 7 s, and are down for 2 s.
     fn crash(&mut self, nodes: &[&'static str]) -> &mut Self {
         let (round, age) = (self.now / 7, self.now % 7);
-        self.set(nodes, "paxos_recent_restarts", round + 1);
+        let is_gateway = GATEWAYS.contains(&nodes[0]);
+        let count =
+            if is_gateway { "paxos_gateway_recent_crashes" } else { "paxos_recent_restarts" };
+        self.set(nodes, count, round + 1);
         self.set(nodes, "process_start_time_seconds", 7 * round + 2);
         if age < 2 { self.power_off(nodes) } else { self }
     }
@@ -125,12 +140,12 @@ type Fault = fn(&mut Second) -> &mut Second;
 /// For each outage: its name, the one critical alert that it must fire, and its effect on the
 /// metrics.
 const OUTAGES: &[(&str, &str, Fault)] = &[
-    ("two nodes are off", "PaxosQuorumLost", |s| s.lose_leader().power_off(&["n1", "n2"])),
+    ("two nodes are off", "PaxosQuorumLost", Second::lose_quorum),
     ("all nodes are off", "PaxosQuorumLost", |s| s.lose_leader().power_off(NODES)),
     ("all machines are off", "PaxosQuorumLost", |s| s.power_off(NODES).power_off(GATEWAYS)),
     ("two nodes fail while the monitor reboots", "PaxosQuorumLost", |s| {
         s.has_monitor_restarted = true;
-        s.lose_leader().power_off(&["n1", "n2"])
+        s.lose_quorum()
     }),
     ("all nodes are in a crash loop", "PaxosQuorumLost", |s| {
         s.when(s.now % 7 < 3, Second::lose_leader).crash(NODES)
@@ -198,6 +213,10 @@ const BENIGN_EVENTS: &[(&str, Fault)] = &[
             _ => s.partition(&[target]),
         }
     }),
+    ("a gateway is upgraded and rolled back twice", |s| {
+        let started = s.now / 20 * 20;
+        s.set(&["g1"], "process_start_time_seconds", started)
+    }),
     ("the whole cluster starts", |s| {
         s.when(s.now < 25, Second::lose_leader);
         s.when(s.now < 20, |s| s.power_off(NODES));
@@ -212,6 +231,44 @@ const BENIGN_EVENTS: &[(&str, Fault)] = &[
         s.when(s.now == 1, |s| s.count(&["n1"], DATA, 1).count(&["n1"], OOM, 1));
         s.set(NODES, "paxos_store_bytes", 500_000).count(NODES, OK, 0)
     }),
+];
+
+/// A second fault starts at this time, after the first one has been sent.
+const WORSENING: i32 = 70;
+
+/// For each pair of faults: its name, the two alerts that must be sent, and its effect.
+const DOUBLE_OUTAGES: &[(&str, [&str; 2], Fault)] = &[
+    (
+        "partitioned gateways, then no quorum",
+        ["PaxosGatewayReachesNoNode", "PaxosQuorumLost"],
+        |s| s.partition(GATEWAYS).lose_quorum_later(),
+    ),
+    ("no gateways, then no quorum", ["PaxosAllGatewaysDown", "PaxosQuorumLost"], |s| {
+        s.power_off(GATEWAYS).lose_quorum_later()
+    }),
+    ("no leader, then no quorum", ["PaxosNoLeader", "PaxosQuorumLost"], |s| {
+        s.lose_leader().lose_quorum_later()
+    }),
+    ("full disks, then no quorum", ["PaxosReadOnly", "PaxosQuorumLost"], |s| {
+        s.set(&["n1"], "paxos_read_only", 1).lose_quorum_later()
+    }),
+    ("a partitioned node, then no quorum", ["PaxosClientErrors", "PaxosQuorumLost"], |s| {
+        s.stall(&["n2"]).lose_quorum_later()
+    }),
+    // The first alert of each remaining pair is silenced during planned work.
+    ("a dead gateway, and failing commands", ["PaxosGatewayDead", "PaxosClientErrors"], |s| {
+        s.power_off(&["g1"]).set(GATEWAYS, HOST_UP, 1).stall(&["n3"])
+    }),
+    (
+        "dead gateways, and a failing script",
+        ["PaxosAllGatewaysDown", "PaxosRequestsKeepFailing"],
+        |s| s.power_off(GATEWAYS).set(GATEWAYS, HOST_UP, 1).count(NODES, MEMORY, 50),
+    ),
+    (
+        "a dead gateway, and one in a crash loop",
+        ["PaxosGatewayDead", "PaxosGatewayRestarting"],
+        |s| s.power_off(&["g1"]).set(&["g1"], HOST_UP, 1).crash(&["g2"]),
+    ),
 ];
 
 /// Returns the samples that Prometheus would store, in the notation of promtool.
@@ -249,30 +306,62 @@ fn input_series(fault: Fault, interval: i32) -> Vec<Value> {
     input
 }
 
-/// Expects that `alert`, and no other critical alert, fires at some time between `from` and `to`.
-fn expect(case: &str, alert: Option<&str>, from: i32, to: i32) -> Value {
-    let firing = format!(r#"ALERTS{{alertstate="firing",cluster="demo"}}[{}s]"#, to - from);
-    let sample = alert.map(|it| json!({ "labels": format!("{{alertname='{it}'}}"), "value": 1 }));
+/// The recorded series for the critical alerts that Alertmanager would send as firing, and for
+/// those that it would send as resolved.
+const SENT: &str = "alerts:sent";
+const RESOLVED: &str = "alerts:resolved";
+
+/// Expects that exactly `alerts` are in `series` at some time between `from` and `to`.
+fn expect(case: &str, series: &str, alerts: &[&str], from: i32, to: i32) -> Value {
+    let range = format!(r#"{series}{{cluster="demo"}}[{}s]"#, to - from);
+    let sample = |alert| json!({ "labels": format!("{{alertname='{alert}'}}"), "value": 1 });
     json!({
-        "expr": format!("group by (alertname) (last_over_time({firing})) # {case}"),
+        "expr": format!("group by (alertname) (last_over_time({range})) # {case}"),
         "eval_time": format!("{}s", to - START),
-        "exp_samples": Vec::from_iter(sample),
+        "exp_samples": Vec::from_iter(alerts.iter().map(sample)),
     })
 }
 
-fn critical_rules() -> impl Iterator<Item = &'static str> {
+/// Translates the inhibition rules to recording rules. Alertmanager's matchers are valid PromQL.
+fn notification_rules() -> String {
+    let lists = |key: &'static str| {
+        let values = INHIBIT_RULES.lines().filter_map(move |line| line.split_once(key));
+        values.map(|(_, list)| list.trim_end_matches(']').replace('\'', ""))
+    };
+    let rules = lists("source_matchers: [").zip(lists("target_matchers: [")).zip(lists("equal: ["));
+    let inhibited = rules.map(|((source, target), equal)| {
+        format!(
+            r#"(alerts:known{{{target}}} and on ({equal}) ALERTS{{alertstate="firing",{source}}})"#
+        )
+    });
+    let firing = r#"ALERTS{alertstate="firing",severity="critical"}"#;
+    let records = [
+        ("alerts:known", format!("last_over_time({firing}[1h])")),
+        ("alerts:inhibited", Vec::from_iter(inhibited).join(" or ")),
+        (SENT, format!("{firing} unless alerts:inhibited")),
+        (RESOLVED, format!("last_over_time({SENT}[1h]) unless {firing} unless alerts:inhibited")),
+    ];
+    String::from_iter(
+        records
+            .map(|(name, expr)| format!("\n      - {}", json!({ "record": name, "expr": expr }))),
+    )
+}
+
+/// Returns the rules of the critical alerts, and that of the alert which extends their inhibition.
+fn outage_rules() -> impl Iterator<Item = &'static str> {
     let groups = ALERTS.split("\n  - name: ");
     let rules = groups.flat_map(|group| group.split("- alert: ").skip(1));
-    rules.filter(|rule| rule.contains("severity: critical"))
+    rules.filter(|rule| rule.contains("severity: critical") || rule.starts_with(INHIBITOR_ALERT))
 }
 
 /// Runs the cases with `interval` seconds between scrapes. Warning alerts are omitted to save time.
 fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
     let mut rules = RECORDING.to_owned();
-    for rule in critical_rules() {
+    for rule in outage_rules() {
         rules.push_str("\n      - alert: ");
         rules.push_str(rule);
     }
+    rules.push_str(&notification_rules());
     let every = format!("{interval}s");
     let tests = Vec::from_iter(cases.into_iter().map(|(fault, checks)| {
         let input = input_series(fault, interval);
@@ -289,16 +378,16 @@ fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
 
 #[test]
 #[ignore = "needs promtool"]
-fn each_outage_fires_one_critical_alert_until_its_repair() {
+fn each_outage_sends_one_critical_alert_until_its_repair() {
     // The deadlines are for the simulated clock. A real Prometheus can take up to three intervals
     // longer: one each for the scrape, the recording rule and the alert rule.
     for (interval, deadline) in [(5, 60), (30, 90)] {
         let cases = OUTAGES.iter().map(|&(case, alert, fault)| {
             let checks = vec![
-                expect(case, Some(alert), START, deadline),
-                expect(case, Some(alert), REPAIR - interval - 1, REPAIR - interval),
-                expect(case, Some(alert), START, END),
-                expect(case, None, REPAIR + 30, END),
+                expect(case, SENT, &[alert], START, deadline),
+                expect(case, SENT, &[alert], REPAIR - interval - 1, REPAIR - interval),
+                expect(case, SENT, &[alert], START, END),
+                expect(case, SENT, &[], REPAIR + 30, END),
             ];
             (fault, checks)
         });
@@ -308,19 +397,35 @@ fn each_outage_fires_one_critical_alert_until_its_repair() {
 
 #[test]
 #[ignore = "needs promtool"]
+fn second_outage_is_sent_and_does_not_resolve_the_first() {
+    let cases = DOUBLE_OUTAGES.iter().map(|&(case, alerts, fault)| {
+        let checks = vec![
+            expect(case, SENT, &alerts, START, END),
+            expect(case, RESOLVED, &[], START, REPAIR - 1),
+            expect(case, RESOLVED, &alerts, START, END),
+        ];
+        (fault, checks)
+    });
+    run(5, cases.collect());
+}
+
+#[test]
+#[ignore = "needs promtool"]
 fn benign_events_fire_no_critical_alert() {
     for interval in [5, 30] {
         let cases = BENIGN_EVENTS
             .iter()
-            .map(|&(case, fault)| (fault, vec![expect(case, None, START, END)]));
+            .map(|&(case, fault)| (fault, vec![expect(case, SENT, &[], START, END)]));
         run(interval, cases.collect());
     }
 }
 
 #[test]
 fn only_outage_alerts_are_critical() {
-    let critical = BTreeSet::from_iter(critical_rules().filter_map(|rule| rule.lines().next()));
-    assert_eq!(critical, OUTAGES.iter().map(|(_, alert, _)| *alert).collect());
+    let critical = BTreeSet::from_iter(outage_rules().filter_map(|rule| rule.lines().next()));
+    let tested = OUTAGES.iter().map(|(_, alert, _)| *alert);
+    let tested = tested.chain(DOUBLE_OUTAGES.iter().flat_map(|(_, alerts, _)| *alerts));
+    assert_eq!(critical, tested.chain([INHIBITOR_ALERT]).collect());
 }
 
 #[test]
@@ -338,7 +443,7 @@ fn overview_shows_the_impact() {
         |count: u32| shows("Availability, 5 min", &format!("* 22 > {count} - 0.5 < {count} + 0.5"));
     let unseen_failure: Fault = |s| {
         s.has_monitor_restarted = true;
-        s.lose_leader().power_off(&["n1", "n2"])
+        s.lose_quorum()
     };
     let cases: Vec<(Fault, _)> = vec![
         // 12 of the 22 evaluations since the start are before the fault.

@@ -43,6 +43,7 @@ use crate::service::{Service, listen_for_http};
 /// A draining process stays alive this long after its last client disconnects, so that its
 /// successor can read its final metrics.
 const FINAL_REPORT_DELAY: Duration = Duration::from_secs(1);
+const CRASH_WINDOW: Duration = Duration::from_millis(api::status::RESTART_WINDOW_MS);
 
 pub(crate) struct GatewayService {
     running: Running,
@@ -157,11 +158,19 @@ impl GatewayService {
 
     async fn read_siblings(&mut self) {
         let mut previous = std::mem::take(&mut self.siblings);
+        let mut crash_count = 0;
         for pid in self.dir.other_pids() {
             let before = previous.remove(&pid).unwrap_or_default();
             let report = match tokio::time::timeout(Self::POLL_INTERVAL, self.dir.read(pid)).await {
                 Ok(Ok(report)) => report,
-                Ok(Err(error)) if siblings::has_exited(&error) => continue,
+                // Only a crash leaves a socket behind. It is kept for a while as a record.
+                Ok(Err(error)) if siblings::has_exited(&error) => {
+                    match self.dir.age_of(pid) {
+                        Some(age) if age < CRASH_WINDOW => crash_count += 1,
+                        _ => self.dir.remove_socket(pid),
+                    }
+                    continue;
+                }
                 _ => Report { is_stale: true, ..before.clone() },
             };
             if self.predecessor.is_none() {
@@ -170,7 +179,10 @@ impl GatewayService {
             self.siblings.insert(pid, report);
         }
         let endpoints = self.siblings.values().map(|report| report.metrics.as_str());
-        self.totals.send_modify(|totals| totals.set_gauges(endpoints));
+        self.totals.send_modify(|totals| {
+            totals.set_gauges(endpoints);
+            totals.set_recent_crashes(crash_count);
+        });
     }
 
     /// During an upgrade, starts accepting clients as soon as this process can serve them, or as

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use api::admin::SilenceChange;
 use api::service::{Kind, Settings, Status};
 use monitoring::{http, monitor};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
@@ -69,7 +70,8 @@ impl Runner {
                 }
                 Kind::Monitor(role_settings) => {
                     let monitor =
-                        MonitorService::start(settings, role_settings, access_file, &access)?;
+                        MonitorService::start(settings, role_settings, access_file, &access)
+                            .await?;
                     service::run(monitor, settings, release, access_file, access).await
                 }
             }
@@ -141,6 +143,14 @@ impl Runner {
         };
         let deliveries = block_on(monitor_service::test_alert::send(self, role_settings, within))?;
         Ok(serde_json::to_string(&deliveries)?)
+    }
+
+    /// Creates or removes the silences for a planned stop. The monitor must be running.
+    pub fn change_silences(&self, change: &SilenceChange) -> Result<()> {
+        let Kind::Monitor(role_settings) = &self.settings.service else {
+            bail!("a gateway has no silences")
+        };
+        block_on(monitor_service::silences::change(self, role_settings, change))
     }
 
     /// Reads the status of the gateway process `pid`. While a deployment is unconfirmed, the old

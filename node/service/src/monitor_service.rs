@@ -4,10 +4,12 @@
 
 pub(crate) mod alerting;
 mod component;
+mod custom_files;
 mod deliveries;
 mod direct_alerts;
 mod periodic;
 mod samples;
+pub(crate) mod silences;
 pub(crate) mod test_alert;
 mod web;
 
@@ -18,13 +20,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use api::custom_files::{CustomFiles, CustomFilesStatus, PrometheusAdditions};
 use api::service::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
 use futures_util::future::join_all;
 use monitoring::exposition::Exposition;
 use monitoring::http::{self, server::HttpResponse};
 use monitoring::metrics::monitor::{GATEWAY_HOST_UP, TABLE};
 use monitoring::monitor;
-use monitoring::monitor::grafana;
+use monitoring::monitor::{custom, grafana};
 use tokio::net::TcpStream;
 
 use self::alerting::Alerting;
@@ -35,6 +38,7 @@ use crate::service::Service;
 
 const UNREAD_NAMES_MAX: usize = 8;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for Prometheus to start. It then gets two more scrape intervals to produce its
 /// first results.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,6 +53,10 @@ pub(crate) struct MonitorService {
     grafana: Component,
     alertmanager: Component,
     alerting: Alerting,
+    custom_source: custom_files::Source,
+    /// The custom files that are in use.
+    custom: CustomFiles,
+    custom_status: CustomFilesStatus,
     /// When Prometheus was last seen to have recent samples, or when the monitor started if that
     /// has not happened yet.
     saw_nodes_at: Instant,
@@ -58,7 +66,7 @@ pub(crate) struct MonitorService {
 }
 
 impl MonitorService {
-    pub(crate) fn start(
+    pub(crate) async fn start(
         settings: &Settings,
         monitor_settings: &MonitorSettings,
         access_file: &Path,
@@ -66,7 +74,7 @@ impl MonitorService {
     ) -> Result<MonitorService> {
         let [prometheus, grafana, alertmanager] =
             monitor::commands(&settings.data_dir, monitor_settings).map(Component::new);
-        let service = MonitorService {
+        let mut service = MonitorService {
             settings: settings.clone(),
             own: monitor_settings.clone(),
             alerting: Alerting::new(
@@ -75,6 +83,9 @@ impl MonitorService {
                 access_file,
                 alertmanager.is_installed(),
             ),
+            custom_source: custom_files::Source::next_to(access_file),
+            custom: CustomFiles::default(),
+            custom_status: CustomFilesStatus::default(),
             prometheus,
             grafana,
             // Delete Alertmanager's notification log on every restart. Alertmanager can miss an
@@ -86,7 +97,7 @@ impl MonitorService {
             host_probes: Periodic::new(monitor_settings.components.scrape_interval),
             metrics: Arc::new(Exposition::new(TABLE)?),
         };
-        service.write_files(access)?;
+        service.load_custom_files(access).await?;
         Ok(service)
     }
 
@@ -98,8 +109,43 @@ impl MonitorService {
         files.push(monitor::gateways_file(cluster, &access.gateways));
         files.push(monitor::monitor_file(cluster, *http));
         files.push(monitor::alertmanagers_file(&self.alerting.alertmanagers(access)));
+        custom::add(&mut files, &self.custom);
         monitor::write(data_dir, &files)
+            .and_then(|()| custom::remove_unused(data_dir, &files))
             .with_context(|| format!("cannot write to {}", data_dir.display()))
+    }
+
+    /// Writes the configuration on the first call, and whenever the custom files have changed. If
+    /// they are unusable, the monitor runs without them, so that its own alerts keep working.
+    async fn load_custom_files(&mut self, access: &Access) -> Result<()> {
+        let Some(found) = self.custom_source.read_if_changed() else { return Ok(()) };
+        let previous = std::mem::take(&mut self.custom);
+        let revision = found.as_ref().map(|it| it.manifest.revision.clone()).unwrap_or_default();
+        let result = async {
+            self.custom = found?;
+            self.write_files(access)?;
+            match self.custom.prometheus == PrometheusAdditions::default() {
+                true => Ok(()),
+                false => custom_files::check(&self.settings.data_dir).await,
+            }
+        };
+        let problem = result.await.err().map(|error| format!("{error:#}"));
+        self.custom_status = CustomFilesStatus { revision, problem };
+        if let Some(problem) = &self.custom_status.problem {
+            tracing::warn!("running without the custom files: {problem}");
+            self.custom = CustomFiles::default();
+            self.write_files(access)?;
+        }
+        // A reload would not be enough, because the command line depends on the custom files.
+        if self.custom.prometheus != previous.prometheus {
+            let command = monitor::prometheus_command(
+                &self.settings.data_dir,
+                &self.own,
+                &self.custom.prometheus,
+            );
+            self.prometheus.restart_with(command).await;
+        }
+        Ok(())
     }
 
     /// Starts each of Prometheus, Grafana and Alertmanager that is installed but not running.
@@ -202,6 +248,9 @@ impl Service for MonitorService {
     }
 
     async fn poll(&mut self, access: &Access) -> Option<Status> {
+        if let Err(error) = self.load_custom_files(access).await {
+            tracing::warn!("{error:#}");
+        }
         let mut status = self.keep_components_running(access).await;
         // Query the Prometheus port only while our Prometheus is running. Otherwise another
         // cluster's Prometheus may be listening on it.
@@ -218,7 +267,7 @@ impl Service for MonitorService {
         }
         alerts.heartbeat_problem = self.alerting.send_heartbeat(&alerts, sees_nodes);
         alerts.last_error = self.alertmanager.last_error();
-        alerts.critical = Vec::from_iter(samples.critical_alerts);
+        alerts.critical = samples.critical_alerts;
 
         let scraped = samples.scraped_targets;
         let targets = || access.nodes.iter().chain(&access.gateways);
@@ -234,11 +283,12 @@ impl Service for MonitorService {
                 .collect(),
             dashboard_problem: self.dashboard_problem(),
             alerts: Some(alerts),
+            custom_files: Some(self.custom_status.clone()),
             ..status
         })
     }
 
-    async fn stop(self) -> Result<()> {
+    async fn stop(mut self) -> Result<()> {
         tokio::join!(self.prometheus.stop(), self.grafana.stop(), self.alertmanager.stop());
         Ok(())
     }
@@ -250,6 +300,11 @@ async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
         .await
         .ok()?;
     (response.code == 200).then_some(response.text)
+}
+
+/// Returns whether a process is listening on `address`.
+async fn accepts_connections(address: &str) -> bool {
+    matches!(tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 async fn is_host_reachable(address: &str) -> bool {

@@ -289,6 +289,7 @@ impl ConsensusThread {
                 json!({ "stopping": true })
             }
             Request::TestAlert { .. } => bail!("only a monitor can send a test alert"),
+            Request::Silence(_) => bail!("only a monitor has silences"),
         }))
     }
 }

@@ -73,6 +73,19 @@ fn recorded() -> Vec<(&'static str, Request)> {
         ("chaos|consensus|9", Request::Chaos(Fault::Consensus { seconds: 9 })),
         ("chaos|heal", Request::Chaos(Fault::Heal)),
         ("test-alert|30", Request::TestAlert { seconds: 30 }),
+        (
+            "silence|cluster|60|ann",
+            Request::Silence(SilenceChange::Cluster { seconds: 60, operator: "ann".into() }),
+        ),
+        (
+            "silence|hosts|60|ann|n1|shop",
+            Request::Silence(SilenceChange::Hosts {
+                seconds: 60,
+                operator: "ann".into(),
+                names: vec!["n1".into(), "shop".into()],
+            }),
+        ),
+        ("silence|expire", Request::Silence(SilenceChange::Expire)),
     ]
 }
 

@@ -26,6 +26,7 @@ mod odd_hosts;
 mod operations;
 mod operators;
 mod packages;
+mod prometheus;
 mod public_addresses;
 mod root_logins;
 mod safety_net;

@@ -92,7 +92,7 @@ pub async fn open_service(context: &Context, inventory: &Inventory, service: &st
     else {
         return Err(Error::usage(summary)
             .because("the inventory has no [monitoring.host]")
-            .hint("`paxosctl monitor up` runs Prometheus and Grafana on this machine"));
+            .hint("add this table, and run `paxosctl up`"));
     };
     let report =
         report::read_through_ssh(&report::connect(inventory, host).await?.members[0]).await?;

@@ -60,7 +60,7 @@ impl StatusReader {
         StatusReader {
             targets: inventory.hosts.iter().map(target).collect(),
             expectations: Expectations {
-                has_receivers: services::has_receivers(inventory),
+                has_receivers: inventory.has_receivers(),
                 cluster: inventory.cluster.name.clone(),
                 max_lag_slots: inventory.guard.max_lag_slots,
                 voters: inventory.voters().map(|host| host.id).collect(),

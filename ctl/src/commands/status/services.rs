@@ -76,18 +76,6 @@ async fn read_over_ssh(inventory: &Inventory, host: &Host) -> Result<Status, Fai
     }
 }
 
-/// Returns whether the inventory sends alerts anywhere.
-pub(super) fn has_receivers(inventory: &Inventory) -> bool {
-    inventory.monitor_host().is_some_and(|host| {
-        has_custom_config(host)
-            || role::settings::access(inventory, host).is_ok_and(|access| access.has_receivers())
-    })
-}
-
-fn has_custom_config(host: &Host) -> bool {
-    host.monitor().is_some_and(|monitor| monitor.alertmanager_config.is_some())
-}
-
 /// Reports each running service that has missed a change of the members, the CA or the receivers.
 pub(super) fn find_outdated(inventory: &Inventory, observations: &Observations) -> Vec<Problem> {
     let readings = observations.nodes.iter().filter_map(|sample| sample.outcome.as_ref().ok());
@@ -107,7 +95,7 @@ pub(super) fn find_outdated(inventory: &Inventory, observations: &Observations) 
             let cause = format!("{name} is missing the current {outdated}");
             let problem = Problem::new(Severity::Warning, cause).about(name);
             // Only a restart makes the monitor use a new `alertmanager_config`.
-            let verb = if has_custom_config(host) { Verb::Up } else { Verb::UpNoRestart };
+            let verb = if host.has_alertmanager_config() { Verb::Up } else { Verb::UpNoRestart };
             let advice = message!(verb.on(name), " sends them");
             problems.push(problem.related(Relation::NeedsLeader).advise(advice));
         }

@@ -114,7 +114,10 @@ pub struct CheckAlertmanagerConfig {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ConfigVerdict {
     /// The monitor can read the file, and `amtool` accepts it or is not installed.
-    Usable,
+    Usable {
+        /// Whether the file appears to contain this project's inhibition rules.
+        has_inhibit_rules: bool,
+    },
     /// The sandbox of the systemd unit hides `directory`, which contains the file.
     Hidden {
         directory: String,
@@ -127,6 +130,25 @@ pub enum ConfigVerdict {
     Invalid {
         output: String,
     },
+}
+
+/// Validates a Prometheus file with the monitor's account. The response is `None` if `promtool` is
+/// not installed.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RunPromtool {
+    pub check: PromtoolCheck,
+    pub text: Secret,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum PromtoolCheck {
+    Rules,
+    Config,
+}
+
+impl RunPromtool {
+    /// The file name in promtool's output.
+    pub const PATH: &str = "/dev/stdin";
 }
 
 /// Tries to connect to all targets concurrently.
@@ -271,6 +293,11 @@ pub struct ChangeReceivers {
     pub access: String,
     pub secrets: SecretsChange,
 }
+
+/// Replaces or removes a monitor's [`api::custom_files::CustomFiles`], given as JSON. The monitor
+/// picks up the change automatically.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WriteCustomFiles(pub Option<Secret>);
 
 /// A string that is redacted in logs and panic messages.
 #[derive(Serialize, Deserialize)]

@@ -116,6 +116,8 @@ pub struct Survey {
     pub digests: BTreeMap<String, String>,
     pub backup_job: BackupDigests,
     pub alert_secrets_digest: Option<String>,
+    /// Describes a monitor's custom files.
+    pub custom_files: api::custom_files::Manifest,
     pub history: Option<String>,
     /// The host's copy of the inventory. Omitted if the node is running.
     pub inventory: Option<String>,

@@ -299,7 +299,7 @@ impl Network {
     fn check_public_port(&self, host: &Host, attempt: &LocalAttempt) -> Finding {
         let (name, users) = match attempt.port {
             Port::Client => ("client", "`call`, `bench`, `import` and Redis clients"),
-            Port::Http => ("HTTP", "browsers and `monitor up`"),
+            Port::Http => ("HTTP", "browsers and Prometheus"),
         };
         let (port, address) = (attempt.port.number(host), &attempt.address);
         let port_finding =

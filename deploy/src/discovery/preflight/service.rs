@@ -6,12 +6,16 @@ use hosts::{Host, Inventory, Monitor};
 use paxos_host::protocol::{Connect, FindProgram, RunProbe};
 
 use super::{Finding, Obstacle, Outcome, connectivity, evaluate, inspect};
-use crate::discovery::alerts;
+use crate::artifacts::custom_files::{self, Wanted};
 use crate::discovery::facts::{AllFacts, Facts};
+use crate::discovery::{self, alerts};
 use crate::error::{Error, Kind, Result};
 use crate::remote::fleet::Member;
 use crate::role;
 use crate::role::report::connect;
+
+const INHIBIT_RULES: &str = "the inhibition rules that `paxosctl monitor render` writes to \
+                             .monitor/alertmanager/inhibit-rules.yml";
 
 /// Runs all checks on a gateway or monitor host. Fails if the host cannot be reached or queried.
 /// `nodes` has the state of the nodes that were checked.
@@ -30,13 +34,20 @@ pub async fn check_service(
     findings.retain(|finding| applies_to_service(finding.check, host, &inspection.facts));
     if let Some(monitor) = host.monitor() {
         findings.extend(check_packages(inventory, member, monitor).await?);
-        let verdict = check_alerts(inventory, member, monitor, &inspection.facts).await;
+        let facts = &inspection.facts;
+        let mut verdicts = vec![("alerts", check_alerts(inventory, member, monitor, facts).await)];
+        if !monitor.custom_files.is_empty() {
+            verdicts.push(("files", check_custom_files(member, monitor, facts).await));
+        }
         let describe = |error: Error| match error.hints.is_empty() {
             true => error.to_string(),
             false => format!("{error}; {}", error.advice()),
         };
-        let (result, message) = verdict.unwrap_or_else(|error| (Outcome::Fail, describe(error)));
-        findings.push(Finding::new(&host.name, "alerts", result, message));
+        for (check, verdict) in verdicts {
+            let (result, message) =
+                verdict.unwrap_or_else(|error| (Outcome::Fail, describe(error)));
+            findings.push(Finding::new(&host.name, check, result, message));
+        }
     }
     findings.extend(check_connectivity(inventory, nodes, member).await?);
     Ok(findings)
@@ -87,7 +98,7 @@ async fn check_packages(
     let settings = role::settings::monitor_settings(inventory, host, monitor);
     let [prometheus, grafana, alertmanager] =
         monitoring::monitor::commands(&host.data_dir, &settings);
-    let sends_alerts = has_receivers(inventory, monitor);
+    let sends_alerts = inventory.needs_alertmanager();
     for (command, is_needed) in [(prometheus, true), (grafana, false), (alertmanager, sends_alerts)]
     {
         let mut is_found = false;
@@ -110,9 +121,24 @@ async fn check_packages(
     Ok(findings)
 }
 
-fn has_receivers(inventory: &Inventory, monitor: &Monitor) -> bool {
-    monitor.alertmanager_config.is_some()
-        || !inventory.monitoring.alerts.receivers.integrations().is_empty()
+async fn check_custom_files(
+    member: &Member,
+    monitor: &Monitor,
+    facts: &Facts,
+) -> Result<(Outcome, String)> {
+    Ok(match custom_files::read(monitor, &facts.custom_files)? {
+        Wanted::Known(files) => {
+            discovery::custom_files::check(member, &files).await?;
+            (Outcome::Pass, "the custom files are valid".to_owned())
+        }
+        Wanted::Unknown(path) => {
+            let path = path.display();
+            (
+                Outcome::Warn,
+                format!("the custom files were not checked: this machine cannot read {path}"),
+            )
+        }
+    })
 }
 
 /// Checks whether alerts can be delivered to a receiver. Returns an error if the settings or
@@ -123,20 +149,29 @@ async fn check_alerts(
     monitor: &Monitor,
     facts: &Facts,
 ) -> Result<(Outcome, String)> {
-    // These three calls are made only for their errors.
+    // These two calls are made only for their errors.
     role::settings::access(inventory, &member.host)?;
     alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
-    alerts::check_custom_config(inventory, member).await?;
+    let is_missing_inhibit_rules = alerts::check_custom_config(inventory, member).await?;
     let reported = facts.service_status.as_ref().and_then(|status| status.alerts.as_ref());
     // Failing alert deliveries are only a warning. A failure would stop
     // `paxosctl check && paxosctl up` before `up` could repair them.
-    let warning = if !has_receivers(inventory, monitor) && monitor.alertmanagers.is_empty() {
+    let warning = if !inventory.has_receivers() {
         "alerts are not sent anywhere: configure a receiver under [monitoring.alerts]"
     } else if reported.is_some_and(|alerts| !alerts.failing.is_empty()) {
         "alert delivery is failing: run `paxosctl status` to see why"
     } else if monitor.alertmanager_config.is_some() && !alerts::has_amtool(member).await? {
         "amtool is not installed on the host, so `alertmanager_config` cannot be checked before a \
          restart"
+    } else if is_missing_inhibit_rules {
+        &format!(
+            "one outage will send several alerts: add {INHIBIT_RULES} to `alertmanager_config`"
+        )
+    } else if !monitor.alertmanagers.is_empty() {
+        // Their configuration is unknown here, so a warning could never be cleared.
+        let message =
+            format!("the settings are valid; each of your `alertmanagers` needs {INHIBIT_RULES}");
+        return Ok((Outcome::Pass, message));
     } else {
         let message = "the settings are valid; run `paxosctl monitor test-alert` to test delivery";
         return Ok((Outcome::Pass, message.to_owned()));

@@ -2,10 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use api::custom_files::{CustomFilesStatus, Manifest};
 use api::messages::{Verb, message};
-use paxos_host::protocol::{ChangeReceivers, SecretsChange, TextFile, WriteAlertSecrets};
+use paxos_host::protocol::{
+    ChangeReceivers, Secret, SecretsChange, TextFile, WriteAlertSecrets, WriteCustomFiles,
+};
 
 use super::exit::unexpected_exit_error;
+use crate::artifacts::custom_files::{self, Wanted};
+use crate::discovery;
 use crate::discovery::alerts::{self, WantedSecrets};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
@@ -54,6 +59,46 @@ pub(crate) async fn change_receivers(
     };
     let access = config::split_node_toml(&plan.node_toml).1.to_owned();
     member.call("change the alert receivers", ChangeReceivers { access, secrets }).await
+}
+
+pub(crate) async fn write_custom_files(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
+    let monitor = member.host.monitor().expect("only a monitor has this step");
+    let Wanted::Known(files) = custom_files::read(monitor, &Manifest::default())? else {
+        unreachable!("without installed files, a missing file is an error")
+    };
+    // Check again, because the files may have been edited during the confirmation prompt.
+    let converted = discovery::custom_files::check(member, &files).await?;
+    let json = serde_json::to_string(&converted).expect("all keys are strings");
+    let json = (!files.is_empty()).then_some(Secret(json));
+    member.call("write the custom files", WriteCustomFiles(json)).await?;
+
+    let name = &member.host.name;
+    let failed = |cause: &str| {
+        Error::new(Kind::Remote, "the monitor has not loaded the custom files")
+            .on(&**name)
+            .because(cause)
+    };
+    let deadline = Instant::now() + run.health_timeout;
+    loop {
+        run.fail_if_stopped("wait until the monitor has loaded the custom files")?;
+        if let Report::Running(status) = report::read_through_ssh(member).await? {
+            match status.custom_files {
+                None if files.is_empty() => return Ok(()),
+                None => return Err(failed("its release is too old")),
+                Some(loaded) if loaded.revision != converted.manifest.revision => {}
+                Some(CustomFilesStatus { problem: Some(problem), .. }) => {
+                    return Err(failed(&problem)
+                        .hint("the monitor runs without any custom files until you fix this"));
+                }
+                Some(_) => return wait(run, member, deadline, Duration::ZERO).await,
+            }
+        }
+        if Instant::now() > deadline {
+            return Err(failed("it did not respond in time")
+                .hint(message!(Verb::Logs.on(name), " shows the reason")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Waits until the gateway or monitor has reported no problems for `steady_for`.

@@ -9,3 +9,11 @@ providers:
     updateIntervalSeconds: 30
     options:
       path: /srv/grafana/dashboards
+  # The inventory's `dashboards`.
+  - name: custom
+    folder: Custom
+    type: file
+    allowUiUpdates: false
+    updateIntervalSeconds: 30
+    options:
+      path: /srv/grafana/custom

@@ -10,3 +10,12 @@ datasources:
     editable: false
     jsonData:
       timeInterval: 5s
+  # The same server, for jobs that are scraped once a minute. Their rates need a longer window.
+  - name: Prometheus (1m)
+    uid: paxos-prometheus-1m
+    type: prometheus
+    access: proxy
+    url: http://127.0.0.1:9090
+    editable: false
+    jsonData:
+      timeInterval: 1m

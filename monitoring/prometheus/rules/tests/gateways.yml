@@ -35,9 +35,16 @@ tests:
               description: 'Its clients block and then lose their connections. If `paxosctl status` shows that the cluster is serving requests, check this machine''s network.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewayreachesnonode'
+      # The alert must not resolve while the outage gets worse.
       - alertname: PaxosGatewayReachesNoNode
         eval_time: 7m
-        exp_alerts: []
+        exp_alerts:
+          - exp_labels: {severity: critical, rank: 6, cluster: demo, job: paxos-gateway, instance: 'b:7383'}
+            exp_annotations:
+              summary: 'demo: the gateway at b:7383 cannot reach any node'
+              description: 'Its clients block and then lose their connections. If `paxosctl status` shows that the cluster is serving requests, check this machine''s network.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosgatewayreachesnonode'
 
   - name: 'a node that stops exposing its metrics does not count as a lost quorum'
     interval: 1m
@@ -58,9 +65,32 @@ tests:
       - alertname: PaxosGatewayDead
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 7, cluster: demo, job: paxos-gateway, gateway: shop}
+          - exp_labels: {severity: critical, rank: 7, scope: gateways, cluster: demo, job: paxos-gateway, gateway: shop}
             exp_annotations:
               summary: 'demo: the gateway shop is stopped or frozen, but its machine is up'
               description: 'Applications on this machine cannot reach the cluster.'
               command: 'paxosctl logs -n shop --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewaydead'
+
+  - name: 'a gateway that was started by hand restarts every 30 s, and then stays up'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos-gateway",cluster="demo",instance="a:7383"}', values: '1x12'}
+      - {series: 'process_start_time_seconds{job="paxos-gateway",cluster="demo",instance="a:7383"}', values: '0+30x5 150x6'}
+      - {series: 'paxos_gateway_recent_crashes{job="paxos-gateway",cluster="demo",instance="a:7383"}', values: '0x12'}
+    alert_rule_test:
+      - alertname: PaxosGatewayRestarting
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosGatewayRestarting
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, rank: 7, scope: gateways, cluster: demo, job: paxos-gateway, instance: 'a:7383'}
+            exp_annotations:
+              summary: 'demo: the gateway a:7383 keeps crashing'
+              description: 'It has restarted at least 3 times in 5 minutes. Each time, the applications on this machine lose their connections, and do not learn whether their last writes were executed.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosgatewayrestarting'
+      - alertname: PaxosGatewayRestarting
+        eval_time: 5m
+        exp_alerts: []

@@ -59,7 +59,7 @@ tests:
       - alertname: PaxosAllGatewaysDown
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 6, cluster: demo}
+          - exp_labels: {severity: critical, rank: 6, scope: gateways, cluster: demo}
             exp_annotations:
               summary: 'demo: all 2 gateways are down'
               description: 'No application that uses a gateway can reach the cluster.'
@@ -97,3 +97,26 @@ tests:
               description: 'Applications cannot connect, or are being disconnected. Usually there are too many clients, or they use too much memory.'
               command: 'paxosctl logs -n app --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosclientsrefused'
+
+  - name: 'PaxosOutageInhibitor outlasts an outage by less than a minute'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '0 0 0 1x4'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1"}', values: '_ _ _ 1x4'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1"}', values: '_ _ _ 1x4'}
+    alert_rule_test:
+      - alertname: PaxosOutageInhibitor
+        eval_time: 0s
+        exp_alerts: []
+      - alertname: PaxosOutageInhibitor
+        eval_time: 90s
+        exp_alerts:
+          - exp_labels: {severity: info, rank: 2, cluster: demo}
+            exp_annotations:
+              summary: 'demo: notifications for the symptoms of an outage are inhibited'
+              description: 'This alert is only an input for the inhibition rules of Alertmanager. Do not send it to a receiver.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosoutageinhibitor'
+      - alertname: PaxosOutageInhibitor
+        eval_time: 2m
+        exp_alerts: []

@@ -108,18 +108,12 @@ impl DataDir {
         files.flatten().filter_map(pid_of).filter(|pid| *pid != std::process::id()).collect()
     }
 
-    /// Removes sockets left by crashed processes, and starts the task that serves requests from the
-    /// gateway's other processes.
+    /// Starts the task that serves requests from the gateway's other processes.
     pub(super) async fn serve(
         &self,
         offer: watch::Receiver<Offer>,
         metrics: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<()> {
-        for pid in self.other_pids() {
-            if UnixStream::connect(self.socket(pid)).await.is_err_and(|error| has_exited(&error)) {
-                self.remove_socket(pid);
-            }
-        }
         self.remove_socket(std::process::id());
         let path = self.socket(std::process::id());
         let listener = UnixListener::bind(&path)?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use monitoring::metrics::Kind;
-use monitoring::metrics::gateway::{CLIENTS, REROUTING_CLIENTS, TABLE};
+use monitoring::metrics::gateway::{CLIENTS, RECENT_CRASHES, REROUTING_CLIENTS, TABLE};
 
 /// What the gateway's other processes contribute to each metric series.
 #[derive(Default)]
@@ -33,6 +33,10 @@ impl Totals {
             let matching = samples.iter().filter(|(series, _)| *series == name);
             self.0.insert(name.to_owned(), matching.map(|(_, value)| value).sum());
         }
+    }
+
+    pub(super) fn set_recent_crashes(&mut self, count: u32) {
+        self.0.insert(RECENT_CRASHES.name.to_owned(), count.into());
     }
 
     pub(super) fn add_to(&self, own_metrics: &str) -> String {

@@ -7,18 +7,20 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::alertmanager::Alertmanager;
-use api::receivers::{Resolved, SECRETS_FILE, Secrets};
+use api::receivers::{SECRETS_FILE, Secrets};
 use api::service::{Access, AlertStatus, MonitorSettings, Settings};
+use api::silence::Silence;
 use futures_util::future::join_all;
+use monitoring::monitor::alertmanager::{self, Resolved};
 use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
-use tokio::net::TcpStream;
 
 use super::deliveries::{self, Failures};
 use super::periodic::Periodic;
-use super::{direct_alerts, read_local, web};
+use super::{accepts_connections, direct_alerts, read_local, silences, web};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const SILENCES_INTERVAL: Duration = Duration::from_secs(2);
 const BLIND_ALERT_INTERVAL: Duration = Duration::from_secs(10);
 const BLIND_ALERT_DURATION: Duration = Duration::from_secs(45);
 
@@ -28,9 +30,7 @@ const BLIND_ALERT_DURATION: Duration = Duration::from_secs(45);
 pub(crate) fn resolve(access: &Access, access_file: &Path) -> Result<Resolved> {
     let text = fs::read_to_string(access_file.with_file_name(SECRETS_FILE)).unwrap_or_default();
     let secrets: Secrets = serde_json::from_str(&text).unwrap_or_default();
-    access
-        .receivers
-        .resolve(&secrets)
+    alertmanager::resolve(&access.receivers, &secrets)
         .context("the monitor is missing a secret from the `environment` file")
 }
 
@@ -42,7 +42,7 @@ pub(crate) async fn await_accepted(
     resolved: &Resolved,
 ) -> Result<()> {
     let path = dir.join(ALERTMANAGER_CONFIG);
-    while !fs::read_to_string(&path).is_ok_and(|text| text == resolved.alertmanager_config) {
+    while !fs::read_to_string(&path).is_ok_and(|text| text == resolved.config) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     if own.alertmanager_config.is_none() && read_local(own.alertmanager, "/-/ready").await.is_some()
@@ -59,8 +59,7 @@ async fn request_reload(alertmanager: &Alertmanager) -> Result<()> {
 
 async fn find_unreachable(alertmanagers: Vec<Alertmanager>) -> Vec<String> {
     let probe = |Alertmanager { address, .. }| async move {
-        let connected = tokio::time::timeout(PROBE_INTERVAL, TcpStream::connect(&address)).await;
-        (!matches!(connected, Ok(Ok(_)))).then_some(address)
+        (!accepts_connections(&address).await).then_some(address)
     };
     join_all(alertmanagers.into_iter().map(probe)).await.into_iter().flatten().collect()
 }
@@ -79,6 +78,7 @@ pub(super) struct Alerting {
     to_alertmanagers: Failures,
     /// The addresses of the other Alertmanagers that do not accept connections.
     unreachable: Periodic<Vec<String>>,
+    silences: Periodic<Vec<Silence>>,
     heartbeat: Periodic<Result<String>>,
     blind_alert: Periodic<()>,
 }
@@ -101,6 +101,7 @@ impl Alerting {
             to_receivers: Failures::default(),
             to_alertmanagers: Failures::default(),
             unreachable: Periodic::new(PROBE_INTERVAL),
+            silences: Periodic::new(SILENCES_INTERVAL),
             heartbeat: Periodic::new(HEARTBEAT_INTERVAL),
             blind_alert: Periodic::new(BLIND_ALERT_INTERVAL),
         }
@@ -113,8 +114,8 @@ impl Alerting {
     /// Writes the Alertmanager configuration. On error, Alertmanager keeps its previous receivers.
     pub(super) fn write_config(&mut self, access: &Access) -> Result<()> {
         let resolved = resolve(access, &self.access_file)?;
-        let text = resolved.alertmanager_config.clone();
-        let is_new = self.written_config.as_ref().is_none_or(|it| it.alertmanager_config != text);
+        let text = resolved.config.clone();
+        let is_new = self.written_config.as_ref().is_none_or(|it| it.config != text);
         monitor::write(&self.dir, &[File { path: ALERTMANAGER_CONFIG.to_owned(), text }])
             .context("cannot write the Alertmanager configuration")?;
         self.needs_reload |= is_new;
@@ -171,6 +172,9 @@ impl Alerting {
             }
         }
         status.failed_count = self.to_receivers.count() + self.to_alertmanagers.count();
+        let own = self.own.clone().filter(|_| runs_alertmanager);
+        let list = silences::list(self.cluster.clone(), own, access.alertmanagers.clone());
+        status.silences = Some(self.silences.run(list).cloned().unwrap_or_default());
         status
     }
 
@@ -181,14 +185,18 @@ impl Alerting {
         status: &AlertStatus,
         sees_nodes: bool,
     ) -> Option<String> {
-        let url = self.written_config.as_ref()?.heartbeat_url.clone()?;
+        let destination = self.written_config.as_ref()?.heartbeat.clone()?;
         if !sees_nodes {
             return Some("Prometheus has no current samples".to_owned());
         }
         if status.receivers.is_empty() || !status.failing.is_empty() {
             return Some("alerts would not be delivered".to_owned());
         }
-        self.heartbeat.run(web::get(url))?.as_ref().err().map(ToString::to_string)
+        self.heartbeat
+            .run(web::get_with_proxy(destination))?
+            .as_ref()
+            .err()
+            .map(ToString::to_string)
     }
 
     /// Keeps the PaxosMonitorBlind alert firing. The alert resolves automatically once this is no

@@ -13,6 +13,7 @@ use tokio::process::Child;
 use tokio::sync::watch;
 
 const RESTART_INTERVAL: Duration = Duration::from_secs(5);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Component {
     command: CommandLine,
@@ -121,10 +122,23 @@ impl Component {
         command.spawn()
     }
 
+    /// Stops the component, so that [`Component::keep_running`] starts it with `command`.
+    pub(super) async fn restart_with(&mut self, command: CommandLine) {
+        if tokio::time::timeout(RESTART_TIMEOUT, self.stop()).await.is_err()
+            && let Some(child) = &mut self.child
+        {
+            let _ = child.kill().await;
+        }
+        self.child = None;
+        self.is_ready = false;
+        self.starts_at = Instant::now();
+        self.command = command;
+    }
+
     /// Sends SIGTERM and waits for the component to exit. If that takes too long, the agent kills
     /// the monitor, and with it all its children.
-    pub(super) async fn stop(self) {
-        let Some(mut child) = self.child else { return };
+    pub(super) async fn stop(&mut self) {
+        let Some(child) = &mut self.child else { return };
         if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
             let _ = kill_process(pid, Signal::TERM);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::service::ComponentSettings;
 use serde_json::Value;
 
-use super::read_local;
+use super::{read_local, web};
 
 #[derive(Default)]
 pub(super) struct Samples {
@@ -15,30 +15,40 @@ pub(super) struct Samples {
     pub(super) are_current: bool,
     /// Addresses of the targets that Prometheus is scraping successfully.
     pub(super) scraped_targets: BTreeSet<String>,
-    pub(super) critical_alerts: BTreeSet<String>,
+    /// The names of our critical alerts that are firing, causes before their symptoms.
+    pub(super) critical_alerts: Vec<String>,
 }
 
 pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     let age_max = (2 * settings.scrape_interval + Duration::from_secs(5)).as_secs();
     let current = |series: &str| format!("time() - timestamp({series}) < {age_max}");
-    let (scraped, recorded) = (current("up"), current("cluster:up:sum"));
+    let (scraped, recorded) = (current("up{job=~'paxos.*'}"), current("cluster:up:sum"));
     let health_query = format!("{recorded} and on (cluster) {scraped}");
     // Require samples as well as `up`: a node that denies this host access to its metrics still has
     // `up == 1`, but returns no samples.
     let targets_query = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
-    let critical = current("ALERTS{severity='critical',alertstate='firing'}");
+    let critical = current("ALERTS{alertname=~'Paxos.+',severity='critical',alertstate='firing'}");
+    let mut alerts = query(settings, &critical).await?;
+    alerts.sort_by_key(|labels| (label(labels, "rank"), label(labels, "alertname")));
+    let mut critical_alerts =
+        Vec::from_iter(alerts.iter().map(|labels| label(labels, "alertname")));
+    critical_alerts.dedup();
+    let targets = query(settings, &targets_query).await?;
     Some(Samples {
-        are_current: !query(settings, &health_query, "cluster").await?.is_empty(),
-        scraped_targets: query(settings, &targets_query, "instance").await?,
-        critical_alerts: query(settings, &critical, "alertname").await?,
+        are_current: !query(settings, &health_query).await?.is_empty(),
+        scraped_targets: targets.iter().map(|labels| label(labels, "instance")).collect(),
+        critical_alerts,
     })
 }
 
-/// Runs a PromQL query, and returns the values of `label` in its result.
-async fn query(settings: &ComponentSettings, query: &str, label: &str) -> Option<BTreeSet<String>> {
-    let encoded = String::from_iter(query.bytes().map(|byte| format!("%{byte:02X}")));
-    let body = read_local(settings.prometheus, &format!("/api/v1/query?query={encoded}")).await?;
-    let response: Value = serde_json::from_str(&body).ok()?;
-    let series = response["data"]["result"].as_array()?.iter();
-    Some(series.filter_map(|it| it["metric"][label].as_str().map(str::to_owned)).collect())
+/// Runs a PromQL query, and returns the labels of each series in its result.
+async fn query(settings: &ComponentSettings, query: &str) -> Option<Vec<Value>> {
+    let path = format!("/api/v1/query?query={}", web::encode(query));
+    let response: Value =
+        serde_json::from_str(&read_local(settings.prometheus, &path).await?).ok()?;
+    Some(response["data"]["result"].as_array()?.iter().map(|it| it["metric"].clone()).collect())
+}
+
+fn label(labels: &Value, name: &str) -> String {
+    labels[name].as_str().unwrap_or_default().to_owned()
 }

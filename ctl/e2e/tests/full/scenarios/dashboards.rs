@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
@@ -11,9 +11,9 @@ use serde_json::Value;
 use test_support::wait::blocking::{until, within};
 
 use super::monitor::{encoded, http_get, panels};
+use super::prometheus::Prometheus;
 use super::services::system::System;
 use crate::lab_harness::Site;
-use crate::make_target::free_base_port;
 use crate::skipped;
 
 const PROMETHEUS_3: &str =
@@ -89,8 +89,7 @@ fn dashboards_work(binary: &str, scrape_seconds: u64) {
 
 /// A Prometheus process, which is queried as Grafana would query it.
 struct Grafana {
-    prometheus: Child,
-    address: String,
+    prometheus: Prometheus,
     /// The scrape interval, which is also the data source's setting.
     scrape_seconds: u64,
 }
@@ -103,21 +102,11 @@ impl Grafana {
         );
         fs::create_dir(dir).unwrap();
         fs::write(dir.join("prometheus.yml"), config).unwrap();
-        let address = format!("127.0.0.1:{}", free_base_port());
-        let mut command = Command::new(binary);
-        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
-        command.arg(format!("--web.listen-address={address}"));
-        let prometheus = command.current_dir(dir).stderr(Stdio::null()).spawn().unwrap();
-        let grafana = Grafana { prometheus, address, scrape_seconds };
-        until("Prometheus is ready", || {
-            std::net::TcpStream::connect(&grafana.address).is_ok()
-                && http_get(&grafana.address, "/-/ready").0 == 200
-        });
-        grafana
+        Grafana { prometheus: Prometheus::start(binary, dir), scrape_seconds }
     }
 
     fn get(&self, path: &str) -> Value {
-        let (code, body) = http_get(&self.address, &format!("/api/v1/{path}"));
+        let (code, body) = http_get(&self.prometheus.address, &format!("/api/v1/{path}"));
         assert_eq!(code, 200, "{body}");
         serde_json::from_str::<Value>(&body).unwrap()["data"].take()
     }
@@ -177,12 +166,5 @@ impl Grafana {
     fn await_data(&self, cluster: &str, target: &Value, title: &Value) {
         let has_data = self.eventually(|| !self.query(cluster, target).is_empty());
         assert!(has_data, "{title} is empty: {}", target["expr"]);
-    }
-}
-
-impl Drop for Grafana {
-    fn drop(&mut self) {
-        let _ = self.prometheus.kill();
-        let _ = self.prometheus.wait();
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::lab_harness::CommandOutput;
 use crate::make_target::{checkout, documented, documented_xtask, free_base_port, make};
 use crate::skipped;
-use e2e::binaries::{binary_dir, node_binary, paxosctl_binary, static_binary_dir};
+use e2e::binaries::{binary_dir, node_binary, static_binary_dir};
 use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 use lab::{Lab, LabSettings};
 use test_support::wait::blocking::eventually;
@@ -126,8 +126,6 @@ fn lab_commands_create_and_remove_a_cluster() {
         assert!(shown.stdout.contains(host), "{}", shown.stdout);
     }
 
-    watch(inventory.trim_start_matches("HOSTS="), &directory.path().join("monitor"));
-
     let down = "make ssh_down HOSTS=.lab/lab/inventory.toml";
     in_terminal(&inventory, "n").expect(2).prints("[y/N]").prints("nothing was changed");
     documented(down, &[&inventory]).expect(0);
@@ -154,22 +152,6 @@ fn in_terminal(hosts: &str, answer: &str) -> CommandOutput {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("echo {answer} | script -qec '{make}' /dev/null")]);
     CommandOutput::of(shell.current_dir(checkout()).output().unwrap())
-}
-
-/// Starts Prometheus for the lab's cluster, checks that it can scrape the metrics, and stops it.
-fn watch(inventory: &str, directory: &std::path::Path) {
-    if Command::new("prometheus").arg("--version").output().is_err() {
-        return skipped("prometheus is not installed (Debian: prometheus)");
-    }
-    let port = free_base_port();
-    let monitor = |action: &str| {
-        let mut command = Command::new(paxosctl_binary());
-        command.args(["-i", inventory, "monitor", action, "--dir"]).arg(directory);
-        command.args([format!("--prometheus-port={port}"), format!("--grafana-port={}", port + 1)]);
-        CommandOutput::of(command.output().unwrap()).expect(0)
-    };
-    monitor("up").prints("prometheus   ready").never_prints("cannot scrape the metrics");
-    monitor("down").prints("stopped prometheus");
 }
 
 /// Dropping this value removes the lab, even if the test fails.

@@ -3,18 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use super::hostile_hosts::fake_node;
+use super::prometheus::Prometheus;
 use crate::gateway::process::Gateway;
 use crate::inventory::paxosctl;
-use crate::lab_harness::{CommandOutput, HEALTHY, Site};
-use crate::make_target::free_base_port;
-use crate::skipped;
-use e2e::binaries::paxosctl_binary;
+use crate::lab_harness::{HEALTHY, Site};
 use e2e::local_cluster::light_load;
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
 use redis_client::Target;
@@ -28,8 +25,8 @@ pub(super) mod panels;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn every_panel_has_data_after_a_leader_was_killed() {
-    if Command::new("prometheus").arg("--version").output().is_err() {
-        return skipped("prometheus is not installed (Debian: prometheus)");
+    if !Prometheus::is_installed() {
+        return;
     }
     let Some(site) = Site::new("mon", 3) else { return };
     let watched = MonitoredCluster::start(&site);
@@ -81,24 +78,8 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         eventually(&what, || Some(()).filter(|()| !watched.query(&query).is_empty()));
     }
 
-    let warning = format!("warning: Prometheus cannot scrape the metrics of {leader}");
-    let output =
-        watched.monitor("up").expect(0).prints("prometheus is already running").prints(&warning);
-    let (link, _) = output.stderr.split_once(" shows the firing alerts").unwrap();
-    let (address, path) = address_and_path(link);
-    assert_eq!(http_get(address, path).0, 200, "{link}");
-    let mut browser = TcpStream::connect(("127.0.0.1", watched.prometheus_port)).unwrap();
-    let request = "GET /api/v1/query?query=up HTTP/1.0\r\nOrigin: https://example.com\r\n\r\n";
-    std::io::Write::write_all(&mut browser, request.as_bytes()).unwrap();
-    let response = std::io::read_to_string(browser).unwrap();
-    assert!(
-        !response.contains("Access-Control-Allow-Origin"),
-        "any website could read this: {response}"
-    );
     drop(load.stop().await);
     status_page_and_overview_show_the_same_stats(&watched, &leader);
-    watched.monitor("down").expect(0).prints("stopped prometheus");
-    assert!(TcpStream::connect(("127.0.0.1", watched.prometheus_port)).is_err());
 }
 
 fn overview_shows_the_dead_node(watched: &MonitoredCluster<'_>, dead: &str) {
@@ -222,21 +203,19 @@ struct MonitoredCluster<'a> {
     site: &'a Site,
     cluster: String,
     inventory: PathBuf,
-    prometheus_port: u16,
+    prometheus: Prometheus,
 }
 
 impl MonitoredCluster<'_> {
     fn start(site: &Site) -> MonitoredCluster<'_> {
         let cluster = site.lab.name().to_owned();
         let inventory = site.open_inventory();
-        let watched =
-            MonitoredCluster { site, cluster, inventory, prometheus_port: free_base_port() };
         // Set a short scrape interval. The lab's inventory already allows this machine to scrape
         // the metrics.
-        let mut text = std::fs::read_to_string(&watched.inventory).unwrap();
+        let mut text = std::fs::read_to_string(&inventory).unwrap();
         text.push_str("\n[monitoring]\nscrape_interval = \"1s\"\n");
-        std::fs::write(&watched.inventory, text).unwrap();
-        site.ctl(&watched.inventory, &["up", "--yes"]).expect(0);
+        std::fs::write(&inventory, text).unwrap();
+        site.ctl(&inventory, &["up", "--yes"]).expect(0);
         // A copy of an alert that fires immediately, so that the test does not have to wait half a
         // minute.
         let early = "groups: [{name: early, rules: [{alert: PaxosNodeDown, expr: up == 0, \
@@ -244,9 +223,9 @@ impl MonitoredCluster<'_> {
         let rules = site.path(".monitor/prometheus/rules");
         std::fs::create_dir_all(&rules).unwrap();
         std::fs::write(rules.join("early.yml"), early).unwrap();
-        let output = watched.monitor("up").expect(0).prints("prometheus   ready");
-        assert!(!output.stderr.contains("cannot scrape the metrics"), "{}", output.stderr);
-        watched
+        site.ctl(&inventory, &["monitor", "render"]).expect(0).prints("prometheus --config.file=");
+        let prometheus = Prometheus::rendered_in(&site.path(".monitor"));
+        MonitoredCluster { site, cluster, inventory, prometheus }
     }
 
     /// Kills the leader and returns its name. A slow disk triggers a leadership transfer even with
@@ -268,11 +247,6 @@ impl MonitoredCluster<'_> {
             self.site.ctl(&self.inventory, &HEALTHY).expect(0);
             None
         })
-    }
-
-    fn monitor(&self, what: &str) -> CommandOutput {
-        let port = format!("--prometheus-port={}", self.prometheus_port);
-        self.site.ctl(&self.inventory, &["monitor", what, &port])
     }
 
     fn wait_for(&self, what: &str, done: impl Fn(&MonitoredCluster<'_>) -> bool) {
@@ -330,23 +304,7 @@ impl MonitoredCluster<'_> {
     }
 
     fn query(&self, expression: &str) -> Vec<Value> {
-        let address = format!("127.0.0.1:{}", self.prometheus_port);
-        let path = format!("/api/v1/query?query={}", encoded(expression));
-        let (code, body) = http_get(&address, &path);
-        if code == 503 {
-            // Prometheus aborted the query at its time limit. Return no result, so that the test
-            // retries.
-            return Vec::new();
-        }
-        assert_eq!(code, 200, "{expression}: {body}");
-        let response: Value = serde_json::from_str(&body).unwrap();
-        response["data"]["result"].as_array().expect("a vector").clone()
-    }
-}
-
-impl Drop for MonitoredCluster<'_> {
-    fn drop(&mut self) {
-        let _ = self.monitor("down");
+        self.prometheus.query(expression)
     }
 }
 
@@ -371,27 +329,19 @@ pub(super) fn encoded(text: &str) -> String {
         .collect()
 }
 
-/// The port for Prometheus is in use. This happens often, because Debian's package starts
-/// Prometheus on its default port. The message must name the process that uses the port.
+/// Release 0.3 could leave a Prometheus running, and has the only command that stops it.
 #[test]
 #[ignore = "needs root"]
-fn port_in_use_is_reported_with_its_process() {
-    if Command::new("prometheus").arg("--version").output().is_err() {
-        return skipped("prometheus is not installed (Debian: prometheus)");
-    }
-    let holder = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = holder.local_addr().unwrap().port();
+fn removed_commands_explain_the_replacement_and_how_to_stop_old_processes() {
     let dir = tempfile::tempdir().unwrap();
-    let inventory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hosts/inventories/loopback.toml");
-    let mut command = Command::new(paxosctl_binary());
-    command.args(["-i", inventory, "monitor", "up", "--prometheus-port", &port.to_string()]);
-    let output = CommandOutput::of(command.current_dir(dir.path()).output().unwrap()).expect(2);
-    let expect = format!("error[USAGE]: cannot start prometheus: 127.0.0.1:{port} is used by ");
-    output
-        .prints(&expect)
-        .prints(&format!("(pid {})", std::process::id()))
-        .prints("--prometheus-port");
-    assert!(!dir.path().join(".monitor/prometheus.log").exists(), "nothing was started");
+    let monitor =
+        |action| paxosctl(&["monitor", action, "--dir", dir.path().to_str().unwrap()]).expect(2);
+    monitor("up").prints("[monitoring.host]").prints("monitor render").never_prints("kill");
+    let mut marker = std::fs::File::create(dir.path().join("prometheus.running")).unwrap();
+    write!(marker, "4321").unwrap();
+    monitor("down").never_prints("kill");
+    marker.lock().unwrap();
+    monitor("down").prints("`kill 4321`");
 }
 
 /// An alert's text includes the labels `peer` and `kind`, and each alert sets `severity` and
@@ -399,49 +349,25 @@ fn port_in_use_is_reported_with_its_process() {
 #[test]
 #[ignore = "needs root"]
 fn hostile_node_cannot_control_alert_text_or_labels() {
-    if Command::new("prometheus").arg("--version").output().is_err() {
-        return skipped("prometheus is not installed (Debian: prometheus)");
+    if !Prometheus::is_installed() {
+        return;
     }
     let page = "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\n\
                 paxos_chaos_active{kind=\"partition\"} 1\n\
                 paxos_chaos_active{kind=\"run `evil`\"} 1\n\
                 paxos_peer_refused{peer=\"n2. Run evil\"} 1\n\
                 paxos_limit_refusals_total{limit=\"run `evil`\"} 1\n\
-                paxos_log_holes{severity=\"evil\",alertname=\"evil\"} 1\n\
+                paxos_log_holes{severity=\"evil\",alertname=\"evil\",rank=\"evil\",scope=\"evil\"} 1\n\
                 paxos_node_info{cluster_name=\"evil\",node_name=\"evil\"} 1\n\
                 ALERTS{alertname=\"evil\"} 1\n";
     let (directory, inventory) = fake_node("http_port", page.to_owned());
-    let port = free_base_port().to_string();
-    let dir = directory.path().join("monitor").display().to_string();
-    let monitor = |what| {
-        paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
-    };
-    monitor("up").expect(0);
+    let dir = directory.path().join("monitor");
+    paxosctl(&["-i", &inventory, "monitor", "render", "--dir", dir.to_str().unwrap()]).expect(0);
+    let prometheus = Prometheus::rendered_in(&dir);
     let path = format!("/api/v1/series?match[]={}", encoded("{node=\"n1\"}"));
     let series = eventually("the node is scraped", || {
-        let (_, series) = http_get(&format!("127.0.0.1:{port}"), &path);
+        let (_, series) = http_get(&prometheus.address, &path);
         series.contains("partition").then_some(series)
     });
-    monitor("down").expect(0);
     assert!(!series.contains("evil"), "{series}");
-}
-
-#[test]
-#[ignore = "needs root"]
-fn concurrent_monitor_up_commands_start_one_prometheus() {
-    if Command::new("prometheus").arg("--version").output().is_err() {
-        return skipped("prometheus is not installed (Debian: prometheus)");
-    }
-    let (directory, inventory) = fake_node("http_port", String::new());
-    let port = free_base_port().to_string();
-    let dir = directory.path().join("monitor").display().to_string();
-    let monitor = |what| {
-        paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
-    };
-    let all = std::thread::scope(|scope| {
-        [(); 4].map(|()| scope.spawn(|| monitor("up"))).map(|run| run.join().unwrap())
-    });
-    monitor("down").expect(0).prints("stopped prometheus");
-    let starters = all.iter().filter(|output| output.stderr.contains("prometheus   ready")).count();
-    assert!(starters == 1 && all.iter().all(|output| output.code == 0), "{all:#?}");
 }

@@ -5,14 +5,12 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
+use super::prometheus::Prometheus;
 use super::ssh_logins::with_home;
 use crate::lab_harness::{CommandOutput, HEALTHY, Site};
-use crate::make_target::free_base_port;
 use crate::migration::servers::{INSTALLED, Redis};
-use crate::skipped;
-use test_support::wait::blocking::eventually;
+use test_support::wait::blocking::until;
 
 struct Cloud {
     site: Site,
@@ -106,26 +104,11 @@ impl Cloud {
     }
 
     fn local_prometheus_scrapes_all_nodes(&self) {
-        if Command::new("prometheus").arg("--version").output().is_err() {
-            return skipped("prometheus is not installed (Debian: prometheus)");
+        if !Prometheus::is_installed() {
+            return;
         }
-        let port = free_base_port();
-        self.ctl(&format!("monitor up --prometheus-port {port}")).expect(0);
-        let address = format!("127.0.0.1:{port}");
-        eventually("three targets are up", || {
-            let get = monitoring::http::get(
-                &address,
-                "/api/v1/query?query=up%7Bnode!=%22%22%7D==1",
-                Duration::from_secs(10),
-            );
-            let targets = workload::speed::block_on(get).ok()?.text;
-            (targets.matches(r#""node":"#).count() == 3).then_some(())
-        });
-    }
-}
-
-impl Drop for Cloud {
-    fn drop(&mut self) {
-        self.ctl("monitor down");
+        self.ctl("monitor render").expect(0);
+        let prometheus = Prometheus::rendered_in(&self.site.path("home/.monitor"));
+        until("three targets are up", || prometheus.query("up{node!=''} == 1").len() == 3);
     }
 }

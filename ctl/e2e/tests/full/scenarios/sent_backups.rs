@@ -14,6 +14,7 @@ use serde_json::Value;
 use test_support::wait::blocking::{eventually, until};
 
 use super::monitor::http_get;
+use super::prometheus::Prometheus;
 use crate::lab_harness::{CommandOutput, Site};
 use crate::make_target::{checkout, free_base_port};
 use crate::skipped;
@@ -180,8 +181,7 @@ impl<'a> Operator<'a> {
     }
 
     fn gets_an_alert(&self) {
-        let port = free_base_port();
-        let address = format!("127.0.0.1:{}", port + 1);
+        let address = format!("127.0.0.1:{}", free_base_port());
         fs::write(self.site.path("am.yml"), "{route: {receiver: a}, receivers: [{name: a}]}")
             .unwrap();
         let _alertmanager = quietly(self.shell(&format!(
@@ -190,9 +190,7 @@ impl<'a> Operator<'a> {
         )));
         until("the Alertmanager listens", || TcpStream::connect(&address).is_ok());
         self.sh(&format!("paxosctl monitor render --alertmanager http://{address}/am")).expect(0);
-        self.sh(&format!("paxosctl monitor up --prometheus-port {port}"))
-            .expect(0)
-            .prints(&address);
+        let _prometheus = Prometheus::rendered_in(&self.site.path(".monitor"));
 
         self.write_script("sleep 999 & echo $RESTIC_PASSWORD of $(id -un), $(cat /proc/self/oom_score_adj); exit 7");
         let reason = "exit status: 7: $RESTIC_PASSWORD of paxos, 1000";
@@ -230,12 +228,6 @@ impl<'a> Operator<'a> {
         until("all backup jobs exit", || !HOSTS.into_iter().any(has_job));
         assert_eq!(self.backups(), Value::Null);
         assert!(!self.site.disk("n1").join("opt/paxos/backup-environment.json").exists());
-    }
-}
-
-impl Drop for Operator<'_> {
-    fn drop(&mut self) {
-        let _ = self.shell("paxosctl monitor down").output();
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod alerts;
 mod changes;
+mod custom_files;
 pub(super) mod inbox;
 mod long_runs;
 pub(super) mod system;

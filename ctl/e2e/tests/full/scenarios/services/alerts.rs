@@ -1,6 +1,7 @@
 //! Tests the delivery of alerts to their receivers, and what `status` reports when delivery fails.
 
 mod long_runs;
+mod silences;
 
 use std::fs;
 
@@ -134,6 +135,7 @@ fn with_custom_config(purpose: &str) -> Option<System> {
 #[ignore = "needs root"]
 fn failed_deliveries_with_a_custom_config_show_in_status_and_check() {
     let Some(system) = with_custom_config("undelivered") else { return };
+    system.ctl("check -n monitor").expect(0).prints("one outage will send several alerts");
     system.sh("n1", "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage");
     system.await_degraded(&[
         "alerts may not reach anyone",

@@ -47,6 +47,17 @@ impl Inbox {
         let messages = self.messages.lock().unwrap();
         messages.iter().filter(|it| it.path == path).map(|it| it.text.clone()).collect()
     }
+
+    /// Returns a string such as `firing critical PaxosNoLeader` for each webhook message so far.
+    pub(crate) fn notifications(&self, path: &str) -> Vec<String> {
+        let describe = |json: &String| {
+            let message: serde_json::Value = serde_json::from_str(json).unwrap();
+            let labels = &message["commonLabels"];
+            let parts = [&message["status"], &labels["severity"], &labels["alertname"]];
+            parts.map(|part| part.as_str().unwrap_or("several")).join(" ")
+        };
+        self.at(path).iter().map(describe).collect()
+    }
 }
 
 fn serve(
@@ -70,7 +81,9 @@ fn read_request(mut stream: &TcpStream) -> io::Result<Message> {
     let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
     let path = head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default().to_owned();
     let length = head.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
-    let text = io::read_to_string(reader.take(length.unwrap_or(0)))?;
+    let mut body = Vec::new();
+    reader.take(length.unwrap_or(0)).read_to_end(&mut body)?;
+    let text = String::from_utf8_lossy(&body).into_owned();
     stream.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok")?;
     Ok(Message { path, text })
 }

@@ -5,7 +5,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use redis::Commands;
-use serde_json::Value;
 use test_support::wait::blocking::{until, within};
 
 use super::{Inbox, MONITOR_DISK, System, fill_disk, mount_small_disk};
@@ -19,6 +18,8 @@ const ALERT_TIMEOUT: Duration = Duration::from_secs(420);
 /// How long each fault lasts. It is long enough that any warnings about the fault's symptoms would
 /// also arrive.
 const FAULT_DURATION: Duration = Duration::from_secs(170);
+/// Longer than the inhibition after an outage plus one `group_interval`.
+const SETTLE_TIME: Duration = Duration::from_secs(90);
 
 struct MonitoredSystem {
     system: System,
@@ -50,15 +51,15 @@ impl MonitoredSystem {
         Some(MonitoredSystem { system, inbox })
     }
 
-    /// Returns a string such as `firing critical PaxosNoLeader` for each message so far.
     fn messages(&self) -> Vec<String> {
-        let describe = |json: &String| {
-            let message: Value = serde_json::from_str(json).unwrap();
-            let labels = &message["commonLabels"];
-            let parts = [&message["status"], &labels["severity"], &labels["alertname"]];
-            parts.map(|part| part.as_str().unwrap_or("several")).join(" ")
-        };
-        self.inbox.at("/hook").iter().map(describe).collect()
+        self.inbox.notifications("/hook")
+    }
+
+    /// Waits for `count` messages, and then long enough for any that should not follow.
+    fn settled_messages(&self, count: usize) -> Vec<String> {
+        within(ALERT_TIMEOUT, || (self.messages().len() >= count).then_some(()));
+        sleep(SETTLE_TIME);
+        self.messages()
     }
 
     fn outage(&self, scenario: &str, alert: &str, cause: impl FnOnce(), repair: impl FnOnce()) {
@@ -219,4 +220,73 @@ fn planned_work_and_single_failures_send_no_critical_message() {
     lab.switch_off(&["n3", GATEWAYS[0]]);
     within(ALERT_TIMEOUT, || lab.messages().pop());
     assert_eq!(lab.messages(), ["firing warning several"]);
+}
+
+#[test]
+#[ignore = "long run"]
+fn outage_that_gets_worse_is_resolved_only_after_its_repair() {
+    let Some(lab) = MonitoredSystem::new("worse", &[]) else { return };
+    let firing = ["firing critical PaxosGatewayReachesNoNode", "firing critical PaxosQuorumLost"];
+    for host in GATEWAYS {
+        lab.system.block(host, 6379);
+    }
+    until("the first alert arrives", || !lab.messages().is_empty());
+    lab.switch_off(&NODES[1..]);
+    assert_eq!(lab.settled_messages(2), firing);
+
+    lab.switch_on(&NODES[1..]);
+    for host in GATEWAYS {
+        lab.system.unblock(host);
+    }
+    let resolved =
+        ["resolved critical PaxosQuorumLost", "resolved critical PaxosGatewayReachesNoNode"];
+    assert_eq!(lab.settled_messages(4), [firing, resolved].concat());
+}
+
+#[test]
+#[ignore = "long run"]
+fn silenced_gateway_stop_sends_nothing() {
+    let Some(lab) = MonitoredSystem::new("planned", &[]) else { return };
+    lab.system.ctl("stop -l kind=gateway --silence 1h --yes").expect(0);
+    sleep(FAULT_DURATION);
+    lab.system
+        .ctl("status")
+        .prints("firing: PaxosAllGatewaysDown")
+        .prints("silenced: all gateways");
+    lab.system.ctl("start").expect(0);
+    lab.system.ctl("status").never_prints("silenced");
+    assert_eq!(lab.settled_messages(0), [""; 0]);
+}
+
+#[test]
+#[ignore = "long run"]
+fn outage_during_planned_work_is_sent() {
+    let Some(lab) = MonitoredSystem::new("meanwhile", &[]) else { return };
+    lab.system.ctl("stop -n shop --silence 1h --yes").expect(0);
+    sleep(SETTLE_TIME);
+    lab.system.ctl("stop -n n3 --silence 1h --yes").expect(0);
+    lab.switch_off(&["n2"]);
+    assert_eq!(lab.settled_messages(1), ["firing critical PaxosQuorumLost"]);
+    lab.switch_on(&["n2"]);
+    lab.system.ctl("start").expect(0);
+    assert_eq!(lab.settled_messages(2)[1..], ["resolved critical PaxosQuorumLost"]);
+}
+
+#[test]
+#[ignore = "long run"]
+fn gateway_in_a_crash_loop_sends_one_critical_message_but_restarts_send_none() {
+    let Some(lab) = MonitoredSystem::new("gwloop", &[]) else { return };
+    let pause = Duration::from_secs(12);
+    for _ in 0..5 {
+        lab.system.ctl("restart -n jobs --yes").expect(0);
+        sleep(pause);
+    }
+    let crash_loop = || {
+        for _ in 0..6 {
+            lab.system.site().crash_node(GATEWAYS[0]);
+            sleep(pause);
+        }
+    };
+    lab.outage("a gateway keeps crashing", "PaxosGatewayRestarting", crash_loop, || {});
+    assert!(!lab.inbox.at("/hook").concat().contains("jobs"));
 }

@@ -1,0 +1,242 @@
+//! Reads the operator's own rules, scrape jobs, remote write settings and dashboards, and converts
+//! them to the form that the monitor merges into its configuration.
+
+mod yaml;
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use api::custom_files::{CustomFiles, Manifest};
+use hosts::{CustomFileKind, Monitor};
+use monitoring::monitor::custom::is_reserved;
+use monitoring::monitor::grafana::{DETAILS_UID, OVERVIEW_UID, SLOW_DATA_SOURCE_UID};
+use serde_json::Value;
+
+use self::yaml::Node;
+use crate::digest;
+use crate::error::{Error, Result};
+
+/// Added to each custom job. Its targets often run on the nodes' hosts, and a compromised host must
+/// not be able to forge the series that our rules read.
+const DROP_OUR_SERIES: &str = r"{action: drop, source_labels: [__name__], regex: 'paxos_.*|cluster\w*:(paxos_|up:).*|ALERTS'}";
+
+pub(crate) struct LocalFile {
+    pub(crate) kind: CustomFileKind,
+    pub(crate) path: PathBuf,
+    pub(crate) text: String,
+}
+
+/// The custom files that the monitor should have.
+pub(crate) enum Wanted {
+    Known(Vec<LocalFile>),
+    /// The monitor keeps its files, because this one is not available on this machine.
+    Unknown(PathBuf),
+}
+
+/// Reads the inventory's custom files. Another operator's machine may not have those that contain
+/// secrets, so a missing file is an error only if it is not among the `installed` ones.
+pub(crate) fn read(monitor: &Monitor, installed: &Manifest) -> Result<Wanted> {
+    let is_installed = |path| installed.names.contains(&file_name(path));
+    let (mut files, mut unavailable) = (Vec::new(), None);
+    for (kind, path) in &monitor.custom_files {
+        match std::fs::read_to_string(path) {
+            Ok(text) => files.push(LocalFile { kind: *kind, path: path.clone(), text }),
+            Err(cause)
+                if matches!(cause.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)
+                    && is_installed(path) =>
+            {
+                unavailable = Some(path.clone());
+            }
+            Err(cause) => {
+                return Err(Error::usage(format!("cannot read {}", path.display()))
+                    .because(cause)
+                    .hint(format!(
+                        "check `{}` under [monitoring.host] in the inventory",
+                        kind.key()
+                    )));
+            }
+        }
+    }
+    Ok(unavailable.map_or(Wanted::Known(files), Wanted::Unknown))
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+pub(crate) fn manifest(files: &[LocalFile]) -> Manifest {
+    if files.is_empty() {
+        return Manifest::default();
+    }
+    let contents = Vec::from_iter(files.iter().map(|file| (file.kind.key(), &file.text)));
+    let contents = serde_json::to_vec(&contents).expect("strings are valid JSON");
+    let names = files.iter().map(|file| file_name(&file.path)).collect();
+    Manifest { revision: digest::of_bytes(&contents), names }
+}
+
+/// Converts the files. Fails if one of them would replace a part of the monitor's own configuration,
+/// or of another file. Prometheus' own rules are left to `promtool`.
+pub(crate) fn convert(files: &[LocalFile]) -> Result<CustomFiles> {
+    let mut merger = Merger::default();
+    merger.files.manifest = manifest(files);
+    for file in files {
+        let result = match file.kind {
+            CustomFileKind::Rules => merger.add_rules(&file.text),
+            CustomFileKind::ScrapeConfigs => merger.add_jobs(&file.text),
+            CustomFileKind::RemoteWrite => merger.add_remote_write(&file.text),
+            CustomFileKind::Dashboard => merger.add_dashboard(&file.text),
+        };
+        result.map_err(|cause| file.error(cause))?;
+    }
+    Ok(merger.files)
+}
+
+impl LocalFile {
+    pub(crate) fn error(&self, cause: String) -> Error {
+        Error::usage(format!("cannot use {}", self.path.display())).because(cause).hint(format!(
+            "fix this file, or remove it from `{}` in the inventory",
+            self.kind.key()
+        ))
+    }
+}
+
+#[derive(Default)]
+struct Merger {
+    files: CustomFiles,
+    job_names: BTreeSet<String>,
+    dashboard_uids: BTreeSet<String>,
+}
+
+impl Merger {
+    fn add_rules(&mut self, text: &str) -> Result<(), String> {
+        let document = Node::parse(text)?;
+        for rule in document.items_of("groups").iter().flat_map(|group| group.items_of("rules")) {
+            for key in ["alert", "record"] {
+                let Some(name) = rule.text_of(key) else { continue };
+                let is_our_metric = key == "record"
+                    && (name.starts_with("paxos_") || ["up", "ALERTS"].contains(&name));
+                if is_our_metric || is_reserved(key, name) {
+                    return Err(format!("the name {name} belongs to the monitor's own rules"));
+                }
+            }
+        }
+        self.files.prometheus.rule_files.push(text.to_owned());
+        Ok(())
+    }
+
+    fn add_jobs(&mut self, text: &str) -> Result<(), String> {
+        for mut job in only_list(text, "scrape_configs")? {
+            let name = job.text_of("job_name").unwrap_or_default().to_owned();
+            let labels = job.items_of("static_configs").iter().filter_map(|it| it.get("labels"));
+            let names = labels.filter_map(|labels| labels.text_of("job"));
+            if let Some(name) = names.chain([name.as_str()]).find(|it| is_reserved("job_name", it))
+            {
+                return Err(format!("the job name {name} belongs to the monitor's own jobs"));
+            }
+            if !self.job_names.insert(name.clone()) {
+                return Err(format!("another file also has a job named {name}"));
+            }
+            job.push_to("metric_relabel_configs", Node::parse(DROP_OUR_SERIES)?);
+            self.files.prometheus.scrape_configs.push(job.to_string());
+        }
+        Ok(())
+    }
+
+    fn add_remote_write(&mut self, text: &str) -> Result<(), String> {
+        let endpoints = only_list(text, "remote_write")?;
+        self.files.prometheus.remote_write.extend(endpoints.iter().map(Node::to_string));
+        Ok(())
+    }
+
+    fn add_dashboard(&mut self, text: &str) -> Result<(), String> {
+        let dashboard: Value =
+            serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        if dashboard["title"].as_str().is_none_or(str::is_empty) {
+            return Err("it is not a Grafana dashboard: it has no `title`".to_owned());
+        }
+        if let Some(uid) = dashboard["uid"].as_str().filter(|uid| !uid.is_empty())
+            && ([OVERVIEW_UID, DETAILS_UID].contains(&uid)
+                || !self.dashboard_uids.insert(uid.to_owned()))
+        {
+            return Err(format!("another dashboard has the uid {uid}"));
+        }
+        // A dashboard that was exported for sharing has placeholders, which Grafana fills in only
+        // when it is imported by hand.
+        let mut text = text.to_owned();
+        for input in dashboard["__inputs"].as_array().into_iter().flatten() {
+            if let (Some(name), Some("prometheus")) =
+                (input["name"].as_str(), input["pluginId"].as_str())
+            {
+                text = text.replace(&format!("${{{name}}}"), SLOW_DATA_SOURCE_UID);
+            }
+        }
+        self.files.dashboards.push(text);
+        Ok(())
+    }
+}
+
+/// Returns the items of the list `key`, which must be the file's only setting.
+fn only_list(text: &str, key: &str) -> Result<Vec<Node>, String> {
+    let document = Node::parse(text)?;
+    match document.keys().find(|other| *other != key) {
+        Some(other) => Err(format!("it may contain only `{key}`, but also has `{other}`")),
+        None => Ok(document.items_of(key).to_vec()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use CustomFileKind::{Dashboard, RemoteWrite, Rules, ScrapeConfigs};
+
+    use super::*;
+
+    fn file(kind: CustomFileKind, text: &str) -> LocalFile {
+        LocalFile { kind, path: "/home/ann/mine".into(), text: text.to_owned() }
+    }
+
+    #[test]
+    fn file_cannot_replace_our_configuration_or_that_of_another_file() {
+        let rule = |rule| format!("groups: [{{name: a, rules: [{{{rule}, expr: '1'}}]}}]");
+        for (kind, text, cause) in [
+            (Rules, &*rule("alert: PaxosQuorumLost"), "PaxosQuorumLost belongs"),
+            (Rules, &rule("record: 'cluster:up:sum'"), "cluster:up:sum belongs"),
+            (Rules, &rule("record: paxos_is_leader"), "paxos_is_leader belongs"),
+            (ScrapeConfigs, "scrape_configs: [{job_name: paxos-gateway}]", "paxos-gateway belongs"),
+            (
+                ScrapeConfigs,
+                "scrape_configs: [{job_name: a, static_configs: [{labels: {job: paxos}}]}]",
+                "paxos belongs",
+            ),
+            (ScrapeConfigs, "scrape_configs: [{job_name: a}]", "also has a job named a"),
+            (ScrapeConfigs, "global: {}", "also has `global`"),
+            (RemoteWrite, "remote_write: []\nalerting: {}", "also has `alerting`"),
+            (RemoteWrite, "remote_write: []\n---\nremote_write: []", "several YAML documents"),
+            (Dashboard, "{", "not JSON"),
+            (Dashboard, r#"{"dashboard": {"title": "a"}}"#, "no `title`"),
+            (Dashboard, r#"{"title": "a", "uid": "paxos-cluster"}"#, "uid paxos-cluster"),
+            (Dashboard, r#"{"title": "a", "uid": "a"}"#, "uid a"),
+        ] {
+            let error =
+                convert(&[file(kind, text), file(kind, text)]).err().expect(text).to_string();
+            assert!(error.contains("/home/ann/mine") && error.contains(cause), "{error}");
+        }
+        assert!(convert(&[file(Rules, &rule("alert: PaxosQueueIsLong"))]).is_ok());
+    }
+
+    #[test]
+    fn job_keeps_its_own_relabeling_and_drops_our_series() {
+        let text = "scrape_configs:\n- job_name: a\n  metric_relabel_configs: [{action: keep}]";
+        let jobs = convert(&[file(ScrapeConfigs, text)]).unwrap().prometheus.scrape_configs;
+        let start =
+            r#"{"job_name": a, "metric_relabel_configs": [{"action": keep}, {"action": drop, "#;
+        assert!(jobs[0].starts_with(start), "{jobs:?}");
+    }
+
+    #[test]
+    fn exported_dashboard_gets_our_data_source() {
+        let text = r#"{"title": "a", "__inputs": [{"name": "DS", "pluginId": "prometheus"}], "x": "${DS}"}"#;
+        let dashboards = convert(&[file(Dashboard, text)]).unwrap().dashboards;
+        assert!(dashboards[0].ends_with(r#""x": "paxos-prometheus-1m"}"#), "{dashboards:?}");
+    }
+}
