@@ -131,7 +131,7 @@ fn fall_back_without_a_usable_file(system: &System, prometheus: &str) {
     system.await_status(&[
         "running without its custom files",
         "/opt/token",
-        "scrapes 1 of 1 targets",
+        "scrapes 1 of 1 target",
     ]);
     assert!(!http_get(prometheus, "/api/v1/status/config").1.contains("job_name: mine"));
 }

@@ -230,7 +230,7 @@ fn outage_that_gets_worse_is_resolved_only_after_its_repair() {
     for host in GATEWAYS {
         lab.system.block(host, 6379);
     }
-    until("the first alert arrives", || !lab.messages().is_empty());
+    assert!(within(ALERT_TIMEOUT, || lab.messages().pop()).is_some());
     lab.switch_off(&NODES[1..]);
     assert_eq!(lab.settled_messages(2), firing);
 
