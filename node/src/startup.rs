@@ -232,7 +232,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
     let (mailboxes, control_requests) = Mailboxes::new(wake);
     let Engine { consensus, mut data } = engine;
-    data.clients.table.use_ids_of(config.id);
+    data.clients.table.use_ids_of(config.id, clock::now().wall_ms);
     data.profile.cluster_uuid = identity.cluster.to_string();
     data.profile.cluster_name = config.cluster.clone();
     data.profile.node = config.id;

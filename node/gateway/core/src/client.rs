@@ -3,6 +3,7 @@
 
 mod sending;
 mod sharing;
+mod visibility;
 
 use std::net::SocketAddr;
 
@@ -10,7 +11,9 @@ use resp::gateway::{ChunkId, FURTHER_COUNT_MAX, Frame};
 use rules::{required, rule};
 
 use self::sharing::Sharing;
+use self::visibility::Previous;
 use crate::abandonment::{AbandonmentDetector, Stall};
+use crate::broadcast::Broadcast;
 use crate::events::{Event, Reason};
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
@@ -55,6 +58,11 @@ pub(crate) struct Client {
     requests: Requests,
     state: State,
     upstream: Option<Upstream>,
+    previous: Option<Previous>,
+    /// Whether the client should get a new upstream connection even if it stays idle.
+    is_unlisted: bool,
+    /// The broadcast of the oldest pending command, until that command has its reply.
+    broadcast: Option<Box<Broadcast>>,
     /// The in-flight chunk (a numbered group of commands), whose outcome is not known yet. It is
     /// retained when the upstream connection breaks, so that the gateway can ask for the outcome on
     /// the next connection.
@@ -103,6 +111,9 @@ impl Client {
             requests: Requests::default(),
             state: State::default(),
             upstream: None,
+            previous: None,
+            is_unlisted: false,
+            broadcast: None,
             chunk: None,
             first_sent_us: None,
             further_count_max: FURTHER_COUNT_MAX,
@@ -156,6 +167,9 @@ impl Client {
 
     pub(crate) fn tick(&mut self, shared: &mut Shared) {
         self.search.tick(shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES, &shared.nodes);
+        if self.is_previous_due(&shared.nodes) {
+            self.close_previous(shared);
+        }
         if self.must_leave_serving_node(&shared.nodes) {
             return self.on_upstream_lost(shared);
         }
@@ -232,6 +246,7 @@ impl Client {
             let is_at_rest = upstream.awaited.is_empty()
                 && !self.is_searching()
                 && self.chunk.is_none()
+                && self.broadcast.is_none()
                 && !self.is_sharing();
             if !(upstream.has_better_node(&shared.nodes)
                 && is_at_rest
@@ -239,7 +254,10 @@ impl Client {
             {
                 return;
             }
-            self.close_upstream(shared);
+            self.retire_upstream(shared);
+            if self.requests.is_empty() && self.needs_reconnect() {
+                return self.reconnect(shared);
+            }
         }
         if self.requests.is_empty() && self.chunk.is_none() && !self.state.expects_pushes() {
             self.search.end();
@@ -250,20 +268,27 @@ impl Client {
             // error reply would terminate some of their workers.
             return self.abort(b"", Reason::NoService, shared);
         }
+        if !self.open_upstream(shared) {
+            self.search.begin(&shared.nodes);
+        }
+    }
+
+    /// Returns false if no node is available.
+    fn open_upstream(&mut self, shared: &mut Shared) -> bool {
         let avoids = |node| self.search.avoids(node);
         let Some((node, socket)) = shared.nodes.open_upstream(
             Role::Upstream { client: self.socket },
             avoids,
             &mut shared.sockets,
         ) else {
-            self.search.begin(&shared.nodes);
-            return;
+            return false;
         };
         let mut upstream = Upstream::new(socket, node, &shared.nodes);
         for command in self.state.handshake() {
             upstream.send(command, Awaited::Replayed { has_failed: false }, &mut shared.sockets);
         }
         self.upstream = Some(upstream);
+        true
     }
 
     pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
@@ -352,7 +377,10 @@ impl Client {
     fn forward_reply(&mut self, reply: &[u8], shared: &mut Shared) {
         let command =
             self.requests.remove_first().expect("a sent command is kept until its reply arrives");
-        shared.sockets.send(self.socket, reply);
+        match self.broadcast.take() {
+            Some(broadcast) => shared.sockets.send(self.socket, &broadcast.merge(reply)),
+            None => shared.sockets.send(self.socket, reply),
+        }
         shared.reply_count += 1;
         self.abandonment.begin_wait(shared.now_us);
         self.first_sent_us = None;
@@ -414,6 +442,8 @@ impl Client {
     pub(crate) fn on_upstream_lost(&mut self, shared: &mut Shared) {
         let Some(node) = self.close_upstream(shared) else { return };
         shared.sockets.report(Event::UpstreamLost);
+        shared.nodes.note_reroutes();
+        self.is_unlisted = true;
         self.search.note_broken_upstream(node, &shared.nodes);
         self.chunk = rule!(ChunkIsSettledBeforeRetry, self.chunk.take());
         shared.sockets.send(self.socket, self.state.invalidate_cache());
@@ -429,6 +459,8 @@ impl Client {
         let node =
             self.upstream.as_ref().expect("the node replied on the upstream connection").node;
         self.on_upstream_lost(shared);
+        // An idle client would be rejected again on every tick.
+        self.is_unlisted = false;
         if !self.search.rule_out(node, reason, &shared.nodes) {
             self.abort(error, reason, shared);
         }
@@ -439,6 +471,9 @@ impl Client {
         // probably failed too, so stop waiting for it.
         if self.is_sharing() {
             self.sharing = Sharing::Returned;
+        }
+        if let Some(broadcast) = &mut self.broadcast {
+            broadcast.cancel(&mut shared.sockets);
         }
         let upstream = self.upstream.take()?;
         shared.sockets.close(upstream.socket);
@@ -469,6 +504,7 @@ impl Client {
 
     pub(crate) fn close(&mut self, reason: Option<Reason>, shared: &mut Shared) {
         self.close_upstream(shared);
+        self.close_previous(shared);
         if let Some(reason) = reason.filter(|_| self.phase < Phase::Leaving) {
             shared.sockets.report(Event::ClientClosed(reason));
         }
@@ -487,7 +523,10 @@ impl Client {
 
     /// Whether [`Client::tick`] has something to do.
     pub(crate) fn needs_tick(&self, nodes: &Nodes) -> bool {
-        self.has_no_serving_node(nodes) || self.must_leave_serving_node(nodes)
+        self.has_no_serving_node(nodes)
+            || self.must_leave_serving_node(nodes)
+            || self.is_previous_due(nodes)
+            || self.broadcast.is_some()
     }
 
     fn has_no_serving_node(&self, nodes: &Nodes) -> bool {
@@ -514,6 +553,7 @@ impl Client {
         let upstream_bytes =
             self.upstream.as_ref().map_or(0, |upstream| sockets.memory_bytes(upstream.socket));
         let own_bytes = self.requests.memory_bytes() + self.state.memory_bytes();
-        own_bytes + upstream_bytes + sockets.memory_bytes(self.socket)
+        let broadcast_bytes = self.broadcast.as_ref().map_or(0, |it| it.memory_bytes(sockets));
+        own_bytes + upstream_bytes + broadcast_bytes + sockets.memory_bytes(self.socket)
     }
 }

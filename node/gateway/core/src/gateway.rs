@@ -16,6 +16,8 @@ use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
 
 /// Maximum length of a heartbeat reply. A server that sends more is not a node.
 const STATUS_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of idle clients that reconnect per tick, so that they do not delay busy ones.
+const RECONNECTS_MAX: usize = 256;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -99,6 +101,13 @@ impl Gateway {
         for socket in self.clients.sockets_where(|client| client.needs_tick(&self.shared.nodes)) {
             self.change(socket, Client::tick);
         }
+        if self.is_ready() {
+            for socket in
+                self.clients.sockets_where(Client::needs_reconnect).into_iter().take(RECONNECTS_MAX)
+            {
+                self.change(socket, Client::reconnect);
+            }
+        }
     }
 
     /// Replaces [`Settings::seeds`]. This does not reroute any client.
@@ -143,8 +152,8 @@ impl Gateway {
             Some(Role::Upstream { client }) => {
                 self.clients.get(client).is_some_and(Client::is_urgent)
             }
-            Some(Role::SharedUpstream) => true,
-            Some(Role::Client | Role::Heartbeat) | None => false,
+            Some(Role::SharedUpstream | Role::Broadcast { .. }) => true,
+            Some(Role::Client | Role::PreviousUpstream { .. } | Role::Heartbeat) | None => false,
         }
     }
 
@@ -168,6 +177,24 @@ impl Gateway {
                     // The incoming reply belongs to another client, so discard it as it arrives.
                     // Otherwise every client of the shared chunk would buffer the same large reply.
                     shared.sockets.drop_partial_reply(socket);
+                }
+            }),
+            Some(Role::PreviousUpstream { client }) => self.change(client, |client, shared| {
+                if read_frames(shared, socket, bytes, |it, frame| {
+                    client.on_previous_frame(&frame, it)
+                })
+                .is_err()
+                {
+                    client.close_previous(shared);
+                }
+            }),
+            Some(Role::Broadcast { client }) => self.change(client, |client, shared| {
+                if read_frames(shared, socket, bytes, |it, frame| {
+                    client.on_broadcast_frame(socket, &frame, it)
+                })
+                .is_err()
+                {
+                    client.on_broadcast_error(socket, shared);
                 }
             }),
             Some(Role::SharedUpstream) => {
@@ -233,6 +260,10 @@ impl Gateway {
                 self.change(socket, Client::hang_up);
             }
             Some(Role::Upstream { client }) => self.change(client, Client::on_upstream_lost),
+            Some(Role::PreviousUpstream { client }) => self.change(client, Client::close_previous),
+            Some(Role::Broadcast { client }) => {
+                self.change(client, |client, shared| client.on_broadcast_error(socket, shared));
+            }
             Some(Role::SharedUpstream) => {
                 self.shared_upstreams.fail(socket, &mut self.clients, &mut self.shared)
             }
@@ -253,7 +284,13 @@ impl Gateway {
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |_, _| {}),
             Some(Role::Upstream { client }) => self.change(client, |_, _| {}),
-            Some(Role::SharedUpstream | Role::Heartbeat) | None => {}
+            Some(
+                Role::PreviousUpstream { .. }
+                | Role::Broadcast { .. }
+                | Role::SharedUpstream
+                | Role::Heartbeat,
+            )
+            | None => {}
         }
     }
 

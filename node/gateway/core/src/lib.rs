@@ -22,12 +22,13 @@
 //!    awaiting a dry run), the gateway settles the chunk immediately.
 //!
 //! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
-//! commands from many clients are batched together (`shared_upstreams.rs`). [`Gateway`] is the
-//! entry point.
+//! commands from many clients are batched together (`shared_upstreams.rs`). Commands such as
+//! `CLIENT LIST` go to all nodes (`broadcast.rs`). [`Gateway`] is the entry point.
 
 #![forbid(unsafe_code)]
 
 mod abandonment;
+mod broadcast;
 mod client;
 mod clients;
 mod events;

@@ -28,6 +28,8 @@ const LOST_TICKS: u64 = 3;
 /// because some libraries time out and retry a write after one second. It also lets these clients
 /// reconnect ahead of the many idle ones.
 const URGENT_LOST_TICKS: u64 = 1;
+/// Time after a failure until all gateways have rerouted their clients.
+const SETTLE_TICKS: u64 = LOST_TICKS + 3;
 /// How long a client waits for a failed node to come back, if no other node has its missed replies
 /// or Pub/Sub messages.
 const RETURN_TICKS: u64 = 20;
@@ -80,6 +82,8 @@ pub(crate) struct Nodes {
     tick: u64,
     served_at_tick: u64,
     hold_ticks: u64,
+    /// See [`Nodes::is_settled`].
+    settled_at_tick: u64,
 }
 
 impl Nodes {
@@ -95,6 +99,7 @@ impl Nodes {
             tick: 0,
             served_at_tick: 0,
             hold_ticks: hold_us.div_ceil(TICK_US),
+            settled_at_tick: 0,
         };
         for address in seeds {
             nodes.add(address, true);
@@ -230,6 +235,10 @@ impl Nodes {
         if condition == Condition::Leads && (node.condition != condition || self.leader.is_none()) {
             self.leader = Some(*key);
         }
+        // The clients of this node may have lost their connections while it was not serving.
+        if condition.serves() && node.condition == Condition::CannotServe {
+            self.settled_at_tick = self.tick + SETTLE_TICKS;
+        }
         node.set_condition(condition, sockets);
         if status.serves {
             node.lost_ticks = 0;
@@ -301,8 +310,14 @@ impl Nodes {
         avoids: impl Fn(NodeKey) -> bool,
         sockets: &mut Sockets,
     ) -> Option<(NodeKey, Socket)> {
-        let cluster = self.cluster.as_ref()?;
+        self.cluster.as_ref()?;
         let key = self.serving().filter(|key| !avoids(*key)).min_by_key(|key| self.rank(*key))?;
+        Some((key, self.connect(key, role, sockets)))
+    }
+
+    /// Opens a connection to a serving node.
+    pub(crate) fn connect(&self, key: NodeKey, role: Role, sockets: &mut Sockets) -> Socket {
+        let cluster = self.cluster.as_ref().expect("a serving node has reported its cluster");
         let socket = sockets.connect(role, &self.by_key[&key].address);
         let kind = match role {
             Role::Upstream { client } => UpstreamKind::Own(sockets.address(client)),
@@ -314,7 +329,35 @@ impl Nodes {
             kind,
         };
         sockets.write(socket, |out| request.put(out));
-        Some((key, socket))
+        socket
+    }
+
+    /// Returns one address of each serving member, except for the member at `key`.
+    pub(crate) fn serving_members_except(&self, key: NodeKey) -> Vec<NodeKey> {
+        let mut ids = vec![self.by_key.get(&key).and_then(|node| node.id)];
+        let mut keys = Vec::new();
+        for other in self.serving() {
+            let id = self.by_key[&other].id;
+            if !ids.contains(&id) {
+                ids.push(id);
+                keys.push(other);
+            }
+        }
+        keys
+    }
+
+    /// Records a sign that gateways are rerouting their clients.
+    pub(crate) fn note_reroutes(&mut self) {
+        self.settled_at_tick = self.tick + SETTLE_TICKS;
+    }
+
+    /// Whether every client of every gateway is probably connected to a serving node. If not, a
+    /// node has failed too recently.
+    pub(crate) fn is_settled(&self) -> bool {
+        let has_just_failed = |node: &Node| {
+            node.id.is_some() && !node.condition.serves() && node.lost_ticks < SETTLE_TICKS
+        };
+        self.tick >= self.settled_at_tick && !self.by_key.values().any(has_just_failed)
     }
 
     fn serving(&self) -> impl Iterator<Item = NodeKey> {

@@ -35,7 +35,17 @@ pub enum Output {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     Client,
-    Upstream { client: Socket },
+    Upstream {
+        client: Socket,
+    },
+    /// An upstream connection that a newer one has replaced.
+    PreviousUpstream {
+        client: Socket,
+    },
+    /// A connection to another node, for a single command such as `CLIENT LIST`.
+    Broadcast {
+        client: Socket,
+    },
     SharedUpstream,
     Heartbeat,
 }
@@ -113,6 +123,12 @@ impl Sockets {
 
     pub(crate) fn role(&self, socket: Socket) -> Option<Role> {
         self.open.get(&socket).map(|connection| connection.role)
+    }
+
+    pub(crate) fn set_role(&mut self, socket: Socket, role: Role) {
+        if let Some(connection) = self.open.get_mut(&socket) {
+            connection.role = role;
+        }
     }
 
     pub(crate) fn address(&self, socket: Socket) -> Option<SocketAddr> {

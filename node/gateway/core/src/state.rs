@@ -366,6 +366,11 @@ impl State {
         self.names_bytes > 0
     }
 
+    /// Whether the node rejects ordinary commands, as it does for a RESP2 subscriber.
+    pub(crate) fn accepts_only_subscriptions(&self) -> bool {
+        self.is_subscriber() && !self.mode.is_resp3
+    }
+
     /// Whether the client needs an upstream connection even while idle.
     pub(crate) fn expects_pushes(&self) -> bool {
         self.is_subscriber() || self.has_cache()

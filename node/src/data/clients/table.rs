@@ -23,8 +23,10 @@ pub struct ClientTable {
 impl ClientTable {
     /// Gives this node its own ID range, so that a client ID issued by another node (and passed to
     /// `CLIENT TRACKING ON REDIRECT`, for example) never matches a connection here.
-    pub fn use_ids_of(&mut self, node: u32) {
-        self.next_id = u64::from(node) * 1_000_000_000;
+    /// The start within that range depends on the time, so that an ID from before a restart is
+    /// unlikely to match either.
+    pub fn use_ids_of(&mut self, node: u32, unix_ms: u64) {
+        self.next_id = u64::from(node) * 1_000_000_000 + unix_ms % 500_000_000;
     }
 
     pub fn open(&mut self, make: impl FnOnce(u64) -> ConnectionState) -> ClientId {

@@ -142,7 +142,8 @@ fn client_type_filter(kind: &[u8]) -> Result<fn(&ConnectionState) -> bool, Reply
     }
 }
 
-/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`. Applies only to clients of this node.
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`. Applies only to clients of this node. A gateway sends it to
+/// all nodes, like `CLIENT LIST` and `CLIENT KILL`.
 fn unblock(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let reply = match argv[3..] {
         [] => Reply::NullArray,

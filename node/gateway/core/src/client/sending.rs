@@ -5,6 +5,7 @@ use resp::gateway::{Capabilities, Chunk, Request};
 use rules::{required, rule};
 
 use super::{Client, PAUSE_BYTES, Shared};
+use crate::broadcast;
 use crate::new_chunk::{self, Form};
 use crate::sent_chunk::SentChunk;
 use crate::state::Effect;
@@ -51,6 +52,9 @@ impl Client {
             return;
         }
         if upstream.awaited.is_empty() {
+            if !self.advance_broadcast(shared) {
+                return;
+            }
             self.offer(shared);
         }
         if !self.is_sharing() {
@@ -71,6 +75,13 @@ impl Client {
         while upstream.awaited.len() < PLAIN_MAX
             && let Some(command) = self.requests.get(upstream.awaited.len())
         {
+            // A broadcast starts only when its command is the oldest pending one.
+            if !upstream.awaited.is_empty()
+                && !upstream.is_in_multi
+                && broadcast::Kind::of(command).is_some()
+            {
+                return;
+            }
             let effect = Effect::of(command);
             if effect == Effect::Multi
                 && upstream.awaited.is_empty()

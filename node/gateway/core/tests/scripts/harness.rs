@@ -155,6 +155,16 @@ impl Harness {
         (*socket, address.clone())
     }
 
+    /// Returns the open connections to `address`, except for the heartbeat, oldest first.
+    pub(crate) fn upstreams_to(&mut self, address: &str) -> Vec<Socket> {
+        self.take_outputs();
+        self.upstreams
+            .iter()
+            .filter(|(_, its)| *its == address)
+            .map(|(socket, _)| *socket)
+            .collect()
+    }
+
     /// Asserts what was sent on the newest upstream connection, and replies with `frames`.
     #[track_caller]
     pub(crate) fn expect(&mut self, requests: &str, frames: &[Frame<'_>]) {

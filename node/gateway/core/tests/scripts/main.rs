@@ -1,6 +1,7 @@
 //! Scripted tests in which the test plays the role of the nodes. `node/tests` runs the gateway
 //! against real nodes.
 
+mod broadcasts;
 mod harness;
 mod limits;
 mod members;

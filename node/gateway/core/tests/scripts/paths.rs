@@ -9,6 +9,10 @@ use crate::harness::{Harness, OK};
 fn node_of(harness: &mut Harness, client: Socket) -> String {
     harness.send(client, "GET k");
     let (upstream, address) = harness.upstream();
+    // An idle client has reconnected in the meantime.
+    if harness.sent_on(upstream).contains("HELLO") {
+        harness.reply(upstream, &[Reply(OK)]);
+    }
     harness.reply(upstream, &[Reply(OK)]);
     address
 }

@@ -1,0 +1,90 @@
+//! Merges the replies of several nodes. Each function returns `None` if the reply of the caller's
+//! own node stands as it is, for example because it is an error.
+
+use rustc_hash::FxHashSet;
+
+use super::CONNECTION_NAME;
+
+/// The fields of `INFO clients` that count connections.
+const CLIENT_COUNTS: [&str; 5] = [
+    "connected_clients",
+    "blocked_clients",
+    "tracking_clients",
+    "pubsub_clients",
+    "watching_clients",
+];
+
+/// Merges replies to `CLIENT LIST`.
+pub(super) fn lists(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
+    let texts = others.iter().filter_map(|reply| text_of(reply));
+    let (mut merged, mut listed) = (String::new(), FxHashSet::default());
+    for text in [text_of(own)?].into_iter().chain(texts) {
+        // A client that has just been rerouted is on two nodes. Two lines of one node are always
+        // different clients.
+        let identity = |line| (field(line, "addr="), field(line, "name="));
+        for line in text.split_inclusive('\n') {
+            let is_broadcast = field(line, "name=") == Some(CONNECTION_NAME)
+                && matches!(field(line, "cmd="), Some("client|list" | "info"));
+            if !is_broadcast && !listed.contains(&identity(line)) {
+                merged.push_str(line);
+            }
+        }
+        listed.extend(text.split_inclusive('\n').map(identity));
+    }
+    Some(encode_like(own, &merged))
+}
+
+fn field<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
+    line.split_ascii_whitespace().find_map(|field| field.strip_prefix(prefix))
+}
+
+/// Merges replies to `CLIENT KILL` or `CLIENT UNBLOCK`.
+pub(super) fn counts(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
+    // `CLIENT KILL address` replies with a status instead of a count.
+    if own == b"-ERR No such client\r\n" {
+        return others.iter().find(|reply| *reply == b"+OK\r\n").cloned();
+    }
+    let count = |reply: &[u8]| {
+        str::from_utf8(reply.strip_prefix(b":")?).ok()?.trim_end().parse::<u32>().ok()
+    };
+    let other_count: u64 = others.iter().filter_map(|reply| count(reply)).map(u64::from).sum();
+    Some(format!(":{}\r\n", u64::from(count(own)?) + other_count).into_bytes())
+}
+
+/// Adds the other nodes' replies to `INFO clients` to a reply that has this section.
+pub(super) fn info(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
+    let value = |line: &str, name: &str| {
+        line.strip_prefix(name)?.strip_prefix(':')?.trim_end().parse::<u32>().ok()
+    };
+    let total = |line: &str| {
+        let (name, own) =
+            CLIENT_COUNTS.iter().find_map(|name| Some((*name, value(line, name)?)))?;
+        // Each of the other nodes also counts the broadcast connection.
+        let excess = u32::from(name == "connected_clients");
+        let texts = others.iter().filter_map(|reply| text_of(reply));
+        let values = texts.filter_map(|text| text.lines().find_map(|line| value(line, name)));
+        let sum: u64 = values.map(|value| u64::from(value.saturating_sub(excess))).sum();
+        Some(format!("{name}:{}\r\n", u64::from(own) + sum))
+    };
+    let lines = text_of(own)?.split_inclusive('\n');
+    Some(encode_like(
+        own,
+        &String::from_iter(lines.map(|line| total(line).unwrap_or(line.to_owned()))),
+    ))
+}
+
+/// Returns the text of a bulk string, or of a RESP3 verbatim string.
+fn text_of(reply: &[u8]) -> Option<&str> {
+    let (header, body) = str::from_utf8(reply).ok()?.strip_suffix("\r\n")?.split_once("\r\n")?;
+    match header.as_bytes().first()? {
+        b'$' => Some(body),
+        b'=' => body.strip_prefix("txt:"),
+        _ => None,
+    }
+}
+
+/// Encodes `text` as the same type as `reply`.
+fn encode_like(reply: &[u8], text: &str) -> Vec<u8> {
+    let (kind, format) = if reply.starts_with(b"=") { ('=', "txt:") } else { ('$', "") };
+    format!("{kind}{}\r\n{format}{text}\r\n", format.len() + text.len()).into_bytes()
+}

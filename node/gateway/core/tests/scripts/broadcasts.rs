@@ -1,0 +1,174 @@
+//! Commands about clients cover all nodes, and clients stay visible to them.
+
+use gateway_core::Socket;
+use resp::gateway::Frame;
+
+use crate::harness::{HOLD_TICKS, Harness, OK};
+
+const HANDSHAKE: &str = "link; HELLO 2 SETNAME gateway-broadcast";
+
+/// Returns a gateway with one client, which has an upstream connection to n1.
+fn connected() -> (Harness, Socket) {
+    let mut harness = Harness::new(&["n1"]);
+    for status in harness.nodes.values_mut() {
+        status.repeatable.extend(["client".into(), "info".into()]);
+    }
+    harness.run_ticks(2);
+    let client = harness.gateway.accept();
+    harness.send(client, "GET k");
+    harness.expect("link; GET k", &[Frame::Reply(OK)]);
+    harness.replies(client);
+    (harness, client)
+}
+
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+/// Checks the request on the newest connection to `node`, and replies to it.
+#[track_caller]
+fn serve(harness: &mut Harness, node: &str, command: &str, reply: &str) {
+    let socket = *harness.upstreams_to(node).last().expect("a connection is open");
+    let sent = harness.sent_on(socket);
+    let handshake = sent.strip_suffix(command).unwrap_or_else(|| panic!("{node} got {sent}"));
+    if handshake.starts_with(HANDSHAKE) {
+        harness.reply(socket, &[Frame::Reply(OK)]);
+    }
+    harness.reply(socket, &[Frame::Reply(reply.as_bytes())]);
+}
+
+#[test]
+fn replies_of_all_nodes_are_merged() {
+    let (a, b) = ("id=1 addr=a name=w cmd=get\n", "id=2 addr=b name=w cmd=get\n");
+    let broadcast = "id=3 addr=c name=gateway-broadcast cmd=client|list\n";
+    let info = |count| {
+        bulk(&format!("connected_clients:{count}\r\nmaxclients:9\r\nblocked_clients:{count}\r\n"))
+    };
+    let no_client = "-ERR No such client\r\n";
+    let resp3 = |text: &str| format!("={}\r\ntxt:{text}\r\n", 4 + text.len());
+    for (command, remote_command, [own, second, third], merged) in [
+        (
+            "CLIENT LIST",
+            "CLIENT LIST",
+            [a, &[b, broadcast].concat(), a].map(bulk),
+            bulk(&[a, b].concat()),
+        ),
+        ("CLIENT LIST", "CLIENT LIST", [resp3(a), bulk(b), bulk("")], resp3(&[a, b].concat())),
+        (
+            "CLIENT LIST",
+            "CLIENT LIST",
+            ["-NOPERM\r\n".into(), bulk(a), bulk(b)],
+            "-NOPERM\r\n".into(),
+        ),
+        (
+            "INFO",
+            "INFO clients",
+            [1, 3, 5].map(info),
+            bulk("connected_clients:7\r\nmaxclients:9\r\nblocked_clients:9\r\n"),
+        ),
+        (
+            "CLIENT UNBLOCK 7",
+            "CLIENT UNBLOCK 7",
+            [":0\r\n", ":1\r\n", ":0\r\n"].map(Into::into),
+            ":1\r\n".into(),
+        ),
+        (
+            "CLIENT KILL a:1",
+            "CLIENT KILL a:1",
+            [no_client, no_client, "+OK\r\n"].map(Into::into),
+            "+OK\r\n".into(),
+        ),
+        (
+            "CLIENT KILL SKIPME no",
+            "SKIPME no SKIPME yes",
+            [":1\r\n", ":2\r\n", "-ERR\r\n"].map(Into::into),
+            ":3\r\n".into(),
+        ),
+    ] {
+        let (mut harness, client) = connected();
+        harness.send(client, command);
+        serve(&mut harness, "n2", remote_command, &second);
+        serve(&mut harness, "n3", remote_command, &third);
+        serve(&mut harness, "n1", command, &own);
+        assert_eq!(harness.replies(client), merged, "{command}");
+        assert!(harness.upstreams_to("n2").is_empty());
+    }
+}
+
+#[test]
+fn node_that_does_not_reply_is_left_out() {
+    for has_heartbeat in [true, false] {
+        let (mut harness, client) = connected();
+        harness.nodes.retain(|address, _| has_heartbeat || address != "n3");
+        harness.send(client, "CLIENT UNBLOCK 7");
+        serve(&mut harness, "n2", "CLIENT UNBLOCK 7", ":1\r\n");
+        harness.run_ticks(10);
+        serve(&mut harness, "n1", "CLIENT UNBLOCK 7", ":0\r\n");
+        assert_eq!(harness.replies(client), ":1\r\n");
+    }
+}
+
+#[test]
+fn kill_is_not_repeated_on_the_other_nodes_after_a_reroute() {
+    let (mut harness, client) = connected();
+    harness.send(client, "CLIENT KILL ID 7");
+    serve(&mut harness, "n2", "SKIPME yes", ":0\r\n");
+    serve(&mut harness, "n3", "SKIPME yes", ":1\r\n");
+    harness.break_upstream();
+    harness.run_ticks(20);
+    assert!(harness.upstreams_to("n3").is_empty());
+    harness.expect("link; CLIENT KILL ID 7", &[Frame::Reply(b":0\r\n")]);
+    assert_eq!(harness.replies(client), ":1\r\n");
+}
+
+#[test]
+fn queued_command_is_not_broadcast() {
+    let (mut harness, client) = connected();
+    harness.send(client, "MULTI");
+    harness.expect("MULTI", &[Frame::Reply(OK)]);
+    harness.send(client, "CLIENT KILL ID 7");
+    assert!(harness.upstreams_to("n2").is_empty());
+}
+
+#[test]
+fn list_waits_until_the_clients_of_a_failed_node_are_rerouted() {
+    let (mut harness, client) = connected();
+    harness.nodes.get_mut("n3").unwrap().serves = false;
+    harness.run_ticks(1);
+    harness.send(client, "CLIENT LIST");
+    harness.run_ticks(3);
+    assert!(harness.upstreams_to("n2").is_empty());
+    harness.run_ticks(3);
+    assert_eq!(harness.upstreams_to("n2").len(), 1);
+}
+
+#[test]
+fn idle_client_reconnects_after_a_long_outage() {
+    let (mut harness, client) = connected();
+    harness.nodes.clear();
+    harness.run_ticks(3 * HOLD_TICKS);
+    assert!(harness.upstreams_to("n1").is_empty() && !harness.is_closed(client));
+    harness.set_members(&[1, 2, 3]);
+    harness.run_ticks(HOLD_TICKS);
+    harness.expect("link; HELLO", &[Frame::Reply(OK)]);
+    assert_eq!(harness.replies(client), "");
+}
+
+#[test]
+fn previous_connection_stays_open_briefly_and_can_be_killed() {
+    for is_killed in [false, true] {
+        let (mut harness, client) = connected();
+        let (previous, _) = harness.upstream();
+        harness.set_members(&[2, 1, 3]);
+        harness.run_ticks(1);
+        harness.send(client, "GET k");
+        harness.expect("link; GET k", &[Frame::Reply(OK)]);
+        harness.replies(client);
+        assert!(!harness.is_closed(previous));
+        if is_killed {
+            harness.reply(previous, &[Frame::Close]);
+        }
+        harness.run_ticks(3);
+        assert_eq!((harness.is_closed(previous), harness.is_closed(client)), (true, is_killed));
+    }
+}
