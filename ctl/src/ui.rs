@@ -357,6 +357,11 @@ impl Ui {
         }
     }
 
+    /// Returns whether stderr is a terminal, which shows the output of [`Ui::tick`] and [`Ui::bar`].
+    pub fn is_live(&self) -> bool {
+        self.stderr_is_live
+    }
+
     /// Displays a rapidly changing value, but only on a terminal.
     pub fn tick(&self, name: &str, text: &str) {
         if self.stderr_is_live {

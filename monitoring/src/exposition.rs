@@ -114,8 +114,12 @@ impl Exposition {
     }
 
     pub fn counter_f64(&self, metric: &Metric) -> Counter {
+        self.counter_f64_with(metric, &[])
+    }
+
+    pub fn counter_f64_with(&self, metric: &Metric, label_values: &[&str]) -> Counter {
         let Family::CounterF64(counters) = self.family(metric) else { wrong_kind(metric) };
-        counters.with_label_values::<&str>(&[])
+        counters.with_label_values(label_values)
     }
 
     pub fn gauge_with(&self, metric: &Metric, label_values: &[&str]) -> Gauge {

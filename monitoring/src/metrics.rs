@@ -47,8 +47,8 @@ pub const SNAPSHOT_BUCKETS: &[f64] = &[
 pub const BATCH_BUCKETS: &[f64] =
     &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0, 2048.0, 4096.0];
 
-/// Values for the `op` label: how the node serves a command. Labeling by command name would create
-/// too many series.
+/// Values for the `op` label: how the node serves a command. Labeling these histograms and error
+/// codes by command name would create too many series.
 pub const OPS: &[&str] = &["read", "write", "local", "invalid"];
 
 /// Values for the `limit` label on `paxos_limit_refusals_total`.
@@ -330,6 +330,29 @@ table! {
         "Reads served, by how the node ensured that they are up to date: the leader's lease, a \
          quorum round, or the leader's read index at a follower.")
         .by(&["path"]);
+
+    // Commands and keys, named as in redis_exporter. The label `cmd` holds a name from the command
+    // table, so clients cannot add series.
+    COMMANDS = counter("paxos_commands_total",
+        "Commands executed for this node's own clients, including those inside scripts. Can be \
+         summed across nodes.").by(&["cmd"]);
+    COMMANDS_DURATION = metric("paxos_commands_duration_seconds_total", Kind::CounterF64,
+        "Execution time of these commands, without the wait for a quorum. Can be summed across nodes.").by(&["cmd"]);
+    COMMANDS_FAILED = counter("paxos_commands_failed_calls_total",
+        "Commands of this node's own clients that were executed and returned an error. Can be \
+         summed across nodes.").by(&["cmd"]);
+    COMMANDS_REJECTED = counter("paxos_commands_rejected_calls_total",
+        "Commands of this node's own clients that were rejected before execution. Can be summed \
+         across nodes.").by(&["cmd"]);
+    KEYSPACE_HITS = counter("paxos_keyspace_hits_total",
+        "Reads by this node's own clients that found their key. Can be summed across nodes.");
+    KEYSPACE_MISSES = counter("paxos_keyspace_misses_total",
+        "Reads by this node's own clients that did not find their key. Can be summed across nodes.");
+    DB_KEYS = gauge("paxos_db_keys", "Keys in a database. Every node has all keys, so do not sum across nodes.").by(&["db"]);
+    DB_KEYS_EXPIRING = gauge("paxos_db_keys_expiring",
+        "Keys with a TTL in a database. Every node has all keys, so do not sum across nodes.").by(&["db"]);
+    EXPIRED_KEYS = counter("paxos_expired_keys_total",
+        "Keys that have expired. Every node expires all keys, so do not sum across nodes.");
 
     // Scheduled backups
     BACKUP_INTERVAL = gauge("paxos_backup_interval_seconds",

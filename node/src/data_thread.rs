@@ -267,6 +267,8 @@ impl DataThread {
         let closed = |reason| exposition.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
         raise(&closed("gap"), self.data.pubsub_counts().subscribers_closed);
         raise(&closed("memory"), memory.subscriber_evictions());
+        self.latest_status.metrics.set_activity(&self.data.clients.statistics.activity);
+        self.latest_status.metrics.set_databases(&self.data.store.database_stats());
     }
 }
 

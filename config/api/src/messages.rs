@@ -55,6 +55,7 @@ verbs! {
     MonitorPage: "monitor page", "";
     TestAlert: "monitor test-alert", "";
     DebugBundle: "debug bundle", "";
+    DebugMemory: "debug memory", "";
     Backup: "backup", "";
     Restore: "restore", "";
     Recover: "recover", "";

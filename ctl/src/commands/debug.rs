@@ -1,16 +1,18 @@
 mod audit;
 mod bundle;
 mod lock;
+mod memory;
 
 use super::CtrlC::Immediate;
 use super::DryRun::{Supported, Unsupported};
 use super::Job;
 use crate::job::Context;
 
-/// Collect diagnostics; show the audit log or the lock.
+/// Show memory use, audit log or lock; collect diagnostics.
 #[derive(Debug, clap::Subcommand)]
 pub enum DebugCommand {
     Bundle(bundle::Args),
+    Memory(memory::Args),
     Audit(audit::Args),
     #[command(subcommand)]
     Lock(lock::Action),
@@ -21,6 +23,9 @@ impl DebugCommand {
         match self {
             DebugCommand::Bundle(args) => {
                 Job::new(Unsupported, Immediate, bundle::run(args, context))
+            }
+            DebugCommand::Memory(args) => {
+                Job::new(Unsupported, Immediate, memory::run(args, context))
             }
             DebugCommand::Audit(args) => Job::new(Supported, Immediate, audit::run(args, context)),
             DebugCommand::Lock(action) => {

@@ -69,7 +69,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: writes are rejected: {{ $labels.node }} has reached its memory limit"
           description: "Writes that add data are rejected (OOM), even if {{ $labels.node }} is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n {{ $labels.node }}`."
-          command: "paxosctl status"
+          command: "paxosctl debug memory"
           runbook_url: "monitoring/RUNBOOK.md#paxosstorefull"
 
       - alert: PaxosCertificateExpired
@@ -570,7 +570,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the data uses {{ $value | humanizePercentage }} of the memory limit on {{ $labels.node }}"
           description: "Large writes may already be rejected. At 100%, the leader rejects writes that add data (OOM), even if {{ $labels.node }} is a follower: the lowest limit among the connected nodes applies. Delete keys, or add memory and raise `store_bytes_max` on every node."
-          command: "paxosctl status"
+          command: "paxosctl debug memory"
           runbook_url: "monitoring/RUNBOOK.md#paxosstorenearlyfull"
 
       - alert: PaxosSnapshotStale

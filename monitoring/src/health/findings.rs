@@ -3,7 +3,7 @@
 
 use api::format::{duration, millis, pluralize, size, used_percent};
 use api::last_copy::InstallBlocker;
-use api::messages::{Message, Verb, message};
+use api::messages::{Command, Message, Verb, message};
 use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTART_WINDOW_MS};
 
 use super::problem::{Problem, Severity};
@@ -304,9 +304,9 @@ pub(super) fn check_memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) ->
         return None;
     };
     Some(Problem::new(severity, format!("{what} ({} of data, limit {})", size(bytes), size(limit))).advise(message!(
-            "delete keys, or raise `store_bytes_max` and run ",
-            Verb::Up.on(name),
-            ". If the reported limit is below `store_bytes_max`, the host needs more free memory"
+            Command::from(Verb::DebugMemory),
+            " shows which keys use the memory. Delete some, or raise `store_bytes_max`. If the reported \
+             limit is below that setting, the host needs more free memory"
         )))
 }
 

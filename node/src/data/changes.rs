@@ -46,7 +46,7 @@ impl Data {
     /// returns their total.
     pub(super) fn count_expired_keys(&mut self) -> u64 {
         let count = self.store.take_expired_count();
-        self.clients.statistics.activity.totals.expired_keys += count;
+        self.clients.statistics.activity.add_expired_keys(count);
         let field_count = self.store.take_expired_field_count();
         self.clients.statistics.activity.totals.expired_fields += field_count;
         count + field_count

@@ -196,7 +196,8 @@ impl Data {
                 }
                 clients.complete(id, &reply);
             }
-            Route::Reject(limit, reply) => {
+            Route::Reject(limit, name, reply) => {
+                clients.statistics.activity.add_rejected(name);
                 clients.statistics.count_rejection(limit);
                 clients.complete(id, &reply);
             }

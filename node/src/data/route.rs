@@ -60,7 +60,8 @@ pub(super) enum Route<'a> {
         reply: Reply,
         is_watch: bool,
     },
-    Reject(Limit, Reply),
+    /// The command, whose name is the second field, would exceed a limit.
+    Reject(Limit, &'static str, Reply),
 }
 
 /// A route, or the reason why the request must wait. If several reasons apply, this is the one with
@@ -175,7 +176,9 @@ impl Data {
                 let first = FirstCommand { bytes: call.len_bytes(), transaction: None };
                 Route::Write { call, chunk: self.plan_chunk(id, client, first), may_grow }
             }
-            Err(limit) => Route::Reject(limit, Reply::error(self.store.limit_error(limit))),
+            Err(limit) => {
+                Route::Reject(limit, call.spec.name, Reply::error(self.store.limit_error(limit)))
+            }
         }
     }
 
@@ -243,7 +246,7 @@ impl Data {
         if parts[0].len() + parts[1].len() > total_bytes_max(bytes_max) {
             let longer = longer_than(bytes_max);
             let reason = format!("the transaction, together with its watched keys, is {longer}");
-            return Ok(Route::Reject(Limit::Size, Transaction::discard_error(&reason)));
+            return Ok(Route::Reject(Limit::Size, "exec", Transaction::discard_error(&reason)));
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {
@@ -252,9 +255,11 @@ impl Data {
                 let chunk = self.plan_chunk(id, client, first);
                 Route::Exec { exec, chunk, head, may_grow }
             }
-            Err(limit) => {
-                Route::Reject(limit, Transaction::discard_error(&self.store.limit_error(limit)))
-            }
+            Err(limit) => Route::Reject(
+                limit,
+                "exec",
+                Transaction::discard_error(&self.store.limit_error(limit)),
+            ),
         })
     }
 

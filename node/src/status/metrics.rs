@@ -15,6 +15,7 @@ use store::Limit;
 
 use self::recent_latency::RecentLatency;
 
+mod commands;
 mod gauges;
 mod recent_latency;
 
@@ -123,7 +124,7 @@ impl Metrics {
         let codes = |op: &'static &'static str| table::CODES.iter().map(move |code| [*op, *code]);
         let requests = table::OPS.iter().flat_map(codes);
         let seconds = |op: &&str| e.histogram_with(&table::CLIENT_REQUEST_DURATION, &[op]);
-        Metrics {
+        let metrics = Metrics {
             requests: requests
                 .map(|labels| e.counter_with(&table::CLIENT_REQUESTS, &labels))
                 .collect(),
@@ -141,7 +142,9 @@ impl Metrics {
             loading_records: e.counter(&table::LOADING_RECORDS),
             loading_bytes: e.counter(&table::LOADING_BYTES),
             exposition,
-        }
+        };
+        metrics.create_command_series();
+        metrics
     }
 
     /// Exports the names by which the dashboards find this node.

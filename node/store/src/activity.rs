@@ -24,6 +24,8 @@ const ERROR_CODE_BYTES_MAX: usize = 32;
 
 pub struct Activity {
     pub totals: Totals,
+    pub lifetime: LifetimeTotals,
+    commands: BTreeMap<&'static str, CommandCounters>,
     pub(crate) slow_log: SlowLog,
     /// Whether any client is waiting for the output of [`Activity::take_monitor_lines`].
     pub is_monitored: bool,
@@ -46,15 +48,31 @@ pub struct Totals {
     pub connections_rejected: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    pub expired_keys: u64,
+    pub(crate) expired_keys: u64,
     pub expired_fields: u64,
     /// Successful and failed key lookups by read commands (`keyspace_hits`, `keyspace_misses`).
     pub(crate) hits: u64,
     pub(crate) misses: u64,
     pub(crate) calls: u64,
-    pub(crate) commands: BTreeMap<&'static str, CommandTotals>,
     pub(crate) error_replies: u64,
     pub(crate) errors: BTreeMap<String, u64>,
+}
+
+/// The counters for the Prometheus metrics, which are never reset.
+#[derive(Debug, Default)]
+pub struct LifetimeTotals {
+    pub expired_keys: u64,
+    /// Successful and failed key lookups for this node's own clients.
+    pub hits: u64,
+    pub misses: u64,
+}
+
+#[derive(Default)]
+struct CommandCounters {
+    /// Everything that the node has executed since `CONFIG RESETSTAT`.
+    since_reset: CommandTotals,
+    /// The calls by this node's own clients since it started. These add up across the nodes.
+    own_clients: CommandTotals,
 }
 
 /// The sender of a request.
@@ -100,6 +118,8 @@ impl Activity {
     pub fn new(clock_us: fn() -> u64) -> Activity {
         Activity {
             totals: Totals::default(),
+            lifetime: LifetimeTotals::default(),
+            commands: BTreeMap::new(),
             slow_log: SlowLog::default(),
             is_monitored: false,
             monitor_lines: Vec::new(),
@@ -142,9 +162,18 @@ impl Activity {
         let calls = log.into_calls();
         self.totals.hits += calls.hits;
         self.totals.misses += calls.misses;
+        let is_own = !matches!(caller, Caller::Node(_));
+        if is_own {
+            self.lifetime.hits += calls.hits;
+            self.lifetime.misses += calls.misses;
+        }
         for (name, more) in calls.totals {
             self.totals.calls += more.calls;
-            self.totals.commands.entry(name).or_default().add(more);
+            let counters = self.commands.entry(name).or_default();
+            counters.since_reset.add(more);
+            if is_own {
+                counters.own_clients.add(more);
+            }
         }
         self.has_dropped_lines |= self.is_monitored && calls.has_dropped;
         for call in &calls.kept {
@@ -164,7 +193,34 @@ impl Activity {
 
     /// Counts a command that was rejected before execution.
     pub fn add_rejected(&mut self, name: &'static str) {
-        self.totals.commands.entry(name).or_default().rejected_calls += 1;
+        let counters = self.commands.entry(name).or_default();
+        counters.since_reset.rejected_calls += 1;
+        counters.own_clients.rejected_calls += 1;
+    }
+
+    pub fn add_expired_keys(&mut self, count: u64) {
+        self.totals.expired_keys += count;
+        self.lifetime.expired_keys += count;
+    }
+
+    /// Resets the counters that `INFO` reports.
+    pub(crate) fn reset(&mut self) {
+        self.totals = Totals::default();
+        for counters in self.commands.values_mut() {
+            counters.since_reset = CommandTotals::default();
+        }
+    }
+
+    /// Returns the totals of `INFO commandstats`, sorted by name.
+    pub(crate) fn commands_since_reset(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, CommandTotals)> {
+        used(self.commands.iter().map(|(name, counters)| (*name, counters.since_reset)))
+    }
+
+    /// Returns the lifetime totals of the commands that this node's own clients have sent.
+    pub fn commands_of_own_clients(&self) -> impl Iterator<Item = (&'static str, CommandTotals)> {
+        used(self.commands.iter().map(|(name, counters)| (*name, counters.own_clients)))
     }
 
     /// Counts an error reply. `code` is its first word.
@@ -203,6 +259,12 @@ impl Activity {
         }
         line.extend(b"\r\n");
     }
+}
+
+fn used(
+    commands: impl Iterator<Item = (&'static str, CommandTotals)>,
+) -> impl Iterator<Item = (&'static str, CommandTotals)> {
+    commands.filter(|(_, totals)| totals.calls + totals.rejected_calls + totals.failed_calls > 0)
 }
 
 /// Writes an argument, quoted and escaped the way `redis-cli` parses it.

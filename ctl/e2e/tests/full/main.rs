@@ -20,6 +20,7 @@ mod gateway;
 mod greedy;
 mod guides;
 mod inventory;
+mod key_statistics;
 mod lab_harness;
 mod last_copy;
 mod leadership_transfer;

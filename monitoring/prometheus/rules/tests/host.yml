@@ -433,7 +433,7 @@ tests:
             exp_annotations:
               summary: 'demo: the data uses 95% of the memory limit on n1'
               description: 'Large writes may already be rejected. At 100%, the leader rejects writes that add data (OOM), even if n1 is a follower: the lowest limit among the connected nodes applies. Delete keys, or add memory and raise `store_bytes_max` on every node.'
-              command: 'paxosctl status'
+              command: 'paxosctl debug memory'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorenearlyfull'
 
   - name: 'PaxosStoreNearlyFull stays silent below 90%'

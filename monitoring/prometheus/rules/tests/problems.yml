@@ -134,7 +134,7 @@ tests:
             exp_annotations:
               summary: 'demo: writes are rejected: n2 has reached its memory limit'
               description: 'Writes that add data are rejected (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
-              command: 'paxosctl status'
+              command: 'paxosctl debug memory'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
       - alertname: PaxosStoreNearlyFull
         eval_time: 7m
@@ -159,7 +159,7 @@ tests:
             exp_annotations:
               summary: 'demo: writes are rejected: n2 has reached its memory limit'
               description: 'Writes that add data are rejected (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
-              command: 'paxosctl status'
+              command: 'paxosctl debug memory'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
       - alertname: PaxosStoreNearlyFull
         eval_time: 7m

@@ -92,10 +92,10 @@ pub(super) struct KeptCall {
 /// One command's statistics in `INFO commandstats`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CommandTotals {
-    pub(crate) calls: u64,
-    pub(crate) took_us: u64,
-    pub(crate) rejected_calls: u64,
-    pub(crate) failed_calls: u64,
+    pub calls: u64,
+    pub took_us: u64,
+    pub rejected_calls: u64,
+    pub failed_calls: u64,
 }
 
 impl CommandTotals {

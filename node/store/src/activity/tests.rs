@@ -60,7 +60,8 @@ fn only_reads_count_as_hits_and_misses() {
     let script = "redis.call('sadd', 's', 'm') redis.call('sunionstore', 't', 's', 'none') \
                   redis.call('exists', 's', 't', 'none') redis.pcall('incr', 's')";
     execute(store, activity, &["eval", script, "0"]);
-    let Totals { hits, misses, calls, commands, .. } = &activity.totals;
+    let Totals { hits, misses, calls, .. } = &activity.totals;
+    let commands = BTreeMap::from_iter(activity.commands_since_reset());
     assert_eq!((*hits, *misses, *calls), (2, 1, 5));
     assert_eq!((commands["incr"].failed_calls, commands["eval"].failed_calls), (1, 0));
 }

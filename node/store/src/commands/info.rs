@@ -204,15 +204,15 @@ fn cpu(InfoData { stats, .. }: &InfoData<'_>) -> String {
 }
 
 fn command_stats(data: &InfoData<'_>) -> String {
-    let line = |(name, totals): (&&str, &CommandTotals)| {
-        let CommandTotals { calls, took_us, rejected_calls, failed_calls } = *totals;
+    let line = |(name, totals): (&str, CommandTotals)| {
+        let CommandTotals { calls, took_us, rejected_calls, failed_calls } = totals;
         let mean_us = took_us as f64 / calls.max(1) as f64;
         format!(
             "cmdstat_{name}:calls={calls},usec={took_us},usec_per_call={mean_us:.2},\
              rejected_calls={rejected_calls},failed_calls={failed_calls}\r\n"
         )
     };
-    data.activity.totals.commands.iter().map(line).collect()
+    data.activity.commands_since_reset().map(line).collect()
 }
 
 fn error_stats(data: &InfoData<'_>) -> String {

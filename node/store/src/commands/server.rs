@@ -2,7 +2,7 @@
 
 use super::PATTERN_STEPS;
 use super::connection::REDIS_VERSION;
-use crate::activity::{SlowLog, Totals};
+use crate::activity::SlowLog;
 use crate::resp::glob;
 use crate::resp::number::{integer, parse_i64};
 use crate::resp::{Args, Reply, ReplyWriter};
@@ -213,6 +213,6 @@ fn config_set_events(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
 
 /// `CONFIG RESETSTAT`. Does not reset the Prometheus metrics.
 fn config_resetstat(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    context.activity.totals = Totals::default();
+    context.activity.reset();
     Ok(Reply::OK)
 }

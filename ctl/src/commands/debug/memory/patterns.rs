@@ -1,0 +1,206 @@
+//! Groups keys by pattern.
+//!
+//! A key is split into parts at delimiters such as `:`. Whatever looks like an id becomes `*`. So do
+//! the parts that follow one prefix in too many variants, such as user names.
+
+use std::collections::BTreeMap;
+
+/// More distinct parts than this after one prefix are values, not names.
+const VARIANTS_MAX: usize = 64;
+/// A variant keeps its name if it has at least this share of its prefix's bytes.
+const NAMED_SHARE_MIN: f64 = 0.02;
+/// The variants are merged after this many keys, which bounds the memory.
+const MERGE_INTERVAL: u64 = 50_000;
+/// The rest of a key with more parts becomes one `*`.
+const PARTS_MAX: usize = 8;
+const PART_BYTES_MAX: usize = 80;
+const DELIMITERS: &[u8] = b":/|#";
+/// These separate the words inside a part, as in `celery-task-meta-1234`.
+const WORD_DELIMITERS: [char; 7] = ['-', '_', '.', '@', '=', '{', '}'];
+
+/// The sums for a group of keys. They are estimates if the keys are sampled.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Sums {
+    pub(super) keys: f64,
+    pub(super) bytes: f64,
+    pub(super) keys_without_ttl: f64,
+}
+
+impl Sums {
+    pub(super) fn add(&mut self, other: Sums) {
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+        self.keys_without_ttl += other.keys_without_ttl;
+    }
+}
+
+/// The patterns of one database.
+#[derive(Default)]
+pub(super) struct Patterns {
+    root: Prefix,
+    added_count: u64,
+}
+
+#[derive(Default)]
+struct Prefix {
+    /// The keys that end here.
+    own: Sums,
+    /// The bytes of all keys with this prefix.
+    total_bytes: f64,
+    /// The longer prefixes, by their last part and its delimiter.
+    children: BTreeMap<String, Prefix>,
+    /// Whether the children have had too many variants.
+    has_values: bool,
+}
+
+impl Patterns {
+    pub(super) fn add(&mut self, key: &[u8], sums: Sums) {
+        let mut prefix = &mut self.root;
+        prefix.total_bytes += sums.bytes;
+        for part in split(key) {
+            prefix = prefix.children.entry(part).or_default();
+            prefix.total_bytes += sums.bytes;
+        }
+        prefix.own.add(sums);
+        self.added_count += 1;
+        if self.added_count.is_multiple_of(MERGE_INTERVAL) {
+            self.root.merge_variants();
+        }
+    }
+
+    /// Returns each pattern with its sums.
+    pub(super) fn into_groups(mut self) -> Vec<(String, Sums)> {
+        self.root.merge_variants();
+        let mut groups = Vec::new();
+        self.root.list("", &mut groups);
+        groups
+    }
+}
+
+impl Prefix {
+    fn merge_variants(&mut self) {
+        self.has_values |= self.children.len() > VARIANTS_MAX;
+        if self.has_values {
+            for (part, child) in std::mem::take(&mut self.children) {
+                let is_named = child.total_bytes >= NAMED_SHARE_MIN * self.total_bytes;
+                let part = if is_named { part } else { wildcard_for(&part) };
+                self.children.entry(part).or_default().absorb(child);
+            }
+        }
+        for child in self.children.values_mut() {
+            child.merge_variants();
+        }
+    }
+
+    fn absorb(&mut self, other: Prefix) {
+        self.own.add(other.own);
+        self.total_bytes += other.total_bytes;
+        self.has_values |= other.has_values;
+        for (part, child) in other.children {
+            self.children.entry(part).or_default().absorb(child);
+        }
+    }
+
+    fn list(&self, pattern: &str, groups: &mut Vec<(String, Sums)>) {
+        if self.own.keys > 0.0 {
+            groups.push((pattern.to_owned(), self.own));
+        }
+        for (part, child) in &self.children {
+            child.list(&format!("{pattern}{part}"), groups);
+        }
+    }
+}
+
+/// Returns the parts of a key in printable ASCII, each with its trailing delimiter.
+fn split(key: &[u8]) -> Vec<String> {
+    let mut parts = Vec::new();
+    for part in key.split_inclusive(|byte| DELIMITERS.contains(byte)) {
+        // Binary data can contain delimiters by chance, so it extends to the end of the key.
+        let text = str::from_utf8(part).ok().filter(|text| !text.chars().any(char::is_control));
+        let Some(text) = text.filter(|_| parts.len() < PARTS_MAX) else {
+            parts.push("*".to_owned());
+            break;
+        };
+        let pattern = if text.len() > PART_BYTES_MAX { wildcard_for(text) } else { hide_ids(text) };
+        parts.push(pattern.as_bytes().escape_ascii().to_string());
+    }
+    parts
+}
+
+fn wildcard_for(part: &str) -> String {
+    format!("*{}", split_delimiter(part).1)
+}
+
+fn split_delimiter(part: &str) -> (&str, &str) {
+    let has_delimiter = part.as_bytes().last().is_some_and(|byte| DELIMITERS.contains(byte));
+    part.split_at(part.len() - usize::from(has_delimiter))
+}
+
+/// Replaces the text from the first id to the last with `*`. A UUID or a date consists of several
+/// words, and not each of them looks like an id.
+fn hide_ids(part: &str) -> String {
+    let (text, delimiter) = split_delimiter(part);
+    let (mut ids, mut start) = (Vec::new(), 0);
+    for word in text.split(WORD_DELIMITERS) {
+        if is_id(word) {
+            ids.push(start..start + word.len());
+        }
+        start += word.len() + 1;
+    }
+    match (ids.first(), ids.last()) {
+        (Some(first), Some(last)) => {
+            format!("{}*{}{delimiter}", &text[..first.start], &text[last.end..])
+        }
+        _ => part.to_owned(),
+    }
+}
+
+/// Accepts numbers, hexadecimal strings and random tokens, but not words such as `v2` or `oauth2`.
+fn is_id(word: &str) -> bool {
+    let digit_count = word.bytes().filter(u8::is_ascii_digit).count();
+    let is_hex = word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    (digit_count > 0 && digit_count == word.len())
+        || (is_hex && word.len() >= 8)
+        || digit_count >= 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_are_hidden_and_names_are_kept() {
+        for (key, pattern) in [
+            (&b"bull:mail:1234"[..], "bull:mail:*"),
+            (b"bull:{mail}:17:logs", "bull:{mail}:*:logs"),
+            (b"bull:mail:wait", "bull:mail:wait"),
+            (b"celery-task-meta-deadbeef-aaaa-4bbb-8ccc-0123456789ab", "celery-task-meta-*"),
+            (b"cache:v2:oauth2:9f86d081884c7d65", "cache:v2:oauth2:*"),
+            (b"stat:2027-01-04T10/user_{42}", "stat:*/user_{*}"),
+            (b"raw:\x00\xff:\x01", "raw:*"),
+            ("caf\u{e9}\u{202e}:1".as_bytes(), "caf\\xc3\\xa9\\xe2\\x80\\xae:*"),
+            (b"a:b:c:d:e:f:g:h:i:j", "a:b:c:d:e:f:g:h:*"),
+            (b"", ""),
+        ] {
+            assert_eq!(split(key).concat(), pattern);
+        }
+    }
+
+    #[test]
+    fn many_variants_become_one_pattern_except_for_a_large_one() {
+        let mut patterns = Patterns::default();
+        let sums = |bytes| Sums { keys: 1.0, bytes, keys_without_ttl: 0.0 };
+        let word = |number: u64| {
+            String::from_iter(number.to_string().bytes().map(|it| char::from(it + 64)))
+        };
+        for number in 0..3 * MERGE_INTERVAL / 2 {
+            patterns.add(format!("user:{}:cart", word(number)).as_bytes(), sums(10.0));
+        }
+        patterns.add(b"user:index", sums(100_000.0));
+        let groups = patterns.into_groups().into_iter().map(|(pattern, sums)| (pattern, sums.keys));
+        assert_eq!(
+            Vec::from_iter(groups),
+            [("user:*:cart".to_owned(), 75_000.0), ("user:index".to_owned(), 1.0)]
+        );
+    }
+}
