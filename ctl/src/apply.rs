@@ -137,10 +137,14 @@ pub async fn apply<'a>(
     let mut applied = Applied::new(request);
     let mut driver =
         Driver { context, request: request.clone(), nodes, lock_wait, command, change };
-    driver
-        .run_stage(Stage::Nodes, &mut applied)
-        .await
-        .inspect_err(|error| print_failure(context, error))?;
+    if let Err(error) = driver.run_stage(Stage::Nodes, &mut applied).await {
+        // Some nodes may have started nevertheless.
+        if request.operation.may_start_hosts() {
+            expire_silences(context, request.desired.inventory).await;
+        }
+        print_failure(context, &error);
+        return Err(error);
+    }
     if !request.is_dry_run && !request.selected_nodes().is_empty() {
         change.record_node_changes(context);
     }

@@ -235,6 +235,14 @@ fn check_loopback(draft: &Draft<'_>, hosts: &[HostWithSpans<'_>], findings: &Fin
     let local = hosts.iter().find(|entry| entry.host.is_loopback());
     let Some(remote) = hosts.iter().find(|entry| !entry.host.is_loopback()) else { return };
     let remote = remote.advertise_span();
+    if draft.inventory.monitor_host().is_some_and(Host::is_loopback) {
+        let message =
+            "the nodes would deny the monitor access, because it advertises a loopback address";
+        let hint = "set `advertise` to the IP address from which the monitor connects to the nodes";
+        findings.add(
+            Problem::warning(draft.root.span_of("monitoring.host.address"), message).hint(hint),
+        );
+    }
     if let Some(local) = local {
         let name = &local.host.name;
         let message = format!(

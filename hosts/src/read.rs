@@ -328,7 +328,7 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, directory: &Path) -> Optio
             .unwrap_or(DEFAULT_MONITOR.alertmanager_port),
         alertmanager_config: table.parsed("alertmanager_config", absolute_path),
         alertmanagers: table.list("alertmanagers", |url| Ok(url.to_owned())).unwrap_or_default(),
-        retention: table.parsed("retention", duration),
+        retention: table.parsed("retention", crate::validate::retention),
         custom_files,
     };
     let host = Host { role_settings: RoleSettings::Monitor(monitor), ..defaults.clone() };

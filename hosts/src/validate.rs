@@ -5,6 +5,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use config::validate::{Parsed, name};
 
@@ -113,6 +114,20 @@ fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"._-".contains(&byte)
 }
 
+/// Parses a retention time in Prometheus' notation. Shorter units are rejected, because `6m` would
+/// delete all samples older than six minutes, not six months.
+pub(crate) fn retention(text: &str) -> Parsed<Duration> {
+    let hours = [('h', 1), ('d', 24), ('w', 7 * 24), ('y', 365 * 24)].into_iter().find_map(
+        |(unit, hours)| {
+            let count: u16 = text.strip_suffix(unit)?.parse().ok()?;
+            Some(u64::from(count) * hours).filter(|hours| (1..=100 * 365 * 24).contains(hours))
+        },
+    );
+    let hours =
+        hours.ok_or("write a number of hours, days, weeks or years, such as `90d` or `1y`")?;
+    Ok(Duration::from_secs(hours * 3_600))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,5 +198,13 @@ mod tests {
             assert!(host_dir(text).is_err(), "{text:?} was accepted");
         }
         assert_eq!(host_dir("/opt//paxos/"), Ok(PathBuf::from("/opt/paxos")));
+    }
+
+    #[test]
+    fn retention_has_no_unit_that_could_be_taken_for_months() {
+        assert_eq!(retention("2w"), Ok(Duration::from_secs(14 * 86_400)));
+        for text in ["90", "6m", "1ms", "0d", "999y"] {
+            assert!(retention(text).is_err(), "{text}");
+        }
     }
 }

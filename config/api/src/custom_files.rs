@@ -59,3 +59,33 @@ impl PrometheusAdditions {
         }
     }
 }
+
+/// Removes the input that Prometheus' YAML parser quotes in an error, because it may be a secret. An
+/// unknown field keeps its name up to a colon: `password:x` without a space is parsed as a name.
+pub fn redact_yaml_error(error: &str) -> String {
+    let mut words = Vec::new();
+    let unquoted = Vec::from_iter(error.split('`').step_by(2)).join("...");
+    for word in unquoted.split_whitespace() {
+        words.push(match (words.last().map(String::as_str), word.split_once(':')) {
+            (Some("field"), Some((name, _))) => format!("{name}:..."),
+            (Some("anchor"), _) => "...".to_owned(),
+            _ => word.to_owned(),
+        });
+    }
+    words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn yaml_error_keeps_no_value() {
+        for (error, redacted) in [
+            ("line 3: field password:s3cret not found", "line 3: field password:... not found"),
+            ("line 3: field pasword not found", "line 3: field pasword not found"),
+            ("cannot unmarshal !!str `s3cret` into int", "cannot unmarshal !!str ... into int"),
+            ("unknown anchor 's3cret' referenced", "unknown anchor ... referenced"),
+        ] {
+            assert_eq!(super::redact_yaml_error(error), redacted);
+        }
+    }
+}

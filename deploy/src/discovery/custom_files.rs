@@ -1,7 +1,7 @@
 //! Validates the inventory's custom files with the `promtool` on the monitor's host, which has the
 //! same version as the Prometheus that will load them.
 
-use api::custom_files::CustomFiles;
+use api::custom_files::{CustomFiles, redact_yaml_error};
 use api::format::sanitize_text;
 use api::receivers::redact_urls;
 use hosts::{CustomFileKind, Host, Inventory};
@@ -72,7 +72,7 @@ async fn find_errors(
             .because("promtool is not installed on the host")
             .hint("install it next to Prometheus (Debian: apt install prometheus)"));
     };
-    let errors = Vec::from_iter(output.stderr.split_whitespace()).join(" ");
+    let errors = redact_yaml_error(&output.stderr);
     let errors = redact_urls(&sanitize_text(errors.trim_start_matches("FAILED: ")));
     Ok((output.status != 0).then(|| format!("{errors:.1000}")))
 }

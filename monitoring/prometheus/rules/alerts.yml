@@ -121,9 +121,10 @@ groups:
 
       - alert: PaxosGatewayDead
         # Only an installed monitor can tell that the machine is up, which suggests that its applications
-        # are running too.
+        # are running too. For the timestamp, see PaxosNodeDown.
         expr: |
-          up{job="paxos-gateway"} == 0 and on (cluster, gateway) paxos_monitor_gateway_host_up == 1
+          up{job="paxos-gateway"} == 0 and time() - timestamp(up) < 40
+            and on (cluster, gateway) paxos_monitor_gateway_host_up == 1
         for: 50s
         labels: {severity: critical, rank: "7", scope: gateways}
         annotations:
@@ -235,7 +236,8 @@ groups:
     interval: 5s
     rules:
       - alert: PaxosNodeDown
-        expr: up{job="paxos"} == 0
+        # If a target is removed while Prometheus restarts, its last sample lingers for up to 5 minutes.
+        expr: up{job="paxos"} == 0 and time() - timestamp(up) < 70
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -635,7 +637,7 @@ groups:
     interval: 5s
     rules:
       - alert: PaxosGatewayDown
-        expr: up{job="paxos-gateway"} == 0
+        expr: up{job="paxos-gateway"} == 0 and time() - timestamp(up) < 70
         for: 30s
         labels: {severity: warning}
         annotations:

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use api::custom_files::{CustomFiles, CustomFilesStatus, PrometheusAdditions};
+use api::custom_files::{CustomFiles, CustomFilesStatus, PrometheusAdditions, redact_yaml_error};
 use api::service::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
 use futures_util::future::join_all;
 use monitoring::exposition::Exposition;
@@ -129,23 +129,45 @@ impl MonitorService {
                 false => custom_files::check(&self.settings.data_dir).await,
             }
         };
-        let problem = result.await.err().map(|error| format!("{error:#}"));
-        self.custom_status = CustomFilesStatus { revision, problem };
-        if let Some(problem) = &self.custom_status.problem {
-            tracing::warn!("running without the custom files: {problem}");
-            self.custom = CustomFiles::default();
-            self.write_files(access)?;
+        let result = result.await;
+        self.custom_status = CustomFilesStatus { revision, problem: None };
+        if let Err(error) = result {
+            self.discard_custom_files(format!("{error:#}"), access)?;
         }
-        // A reload would not be enough, because the command line depends on the custom files.
         if self.custom.prometheus != previous.prometheus {
-            let command = monitor::prometheus_command(
-                &self.settings.data_dir,
-                &self.own,
-                &self.custom.prometheus,
-            );
-            self.prometheus.restart_with(command).await;
+            self.restart_prometheus().await;
         }
         Ok(())
+    }
+
+    /// Drops the custom files if Prometheus does not start with them. `promtool` misses some errors,
+    /// such as an unreadable CA file for remote write.
+    async fn recover_from_custom_files(&mut self, access: &Access) -> Result<()> {
+        if self.prometheus.fails_to_start()
+            && self.custom.prometheus != PrometheusAdditions::default()
+        {
+            let error = redact_yaml_error(&self.prometheus.last_error().unwrap_or_default());
+            self.discard_custom_files(format!("Prometheus did not start: {error}"), access)?;
+            self.restart_prometheus().await;
+        }
+        Ok(())
+    }
+
+    fn discard_custom_files(&mut self, problem: String, access: &Access) -> Result<()> {
+        tracing::warn!("running without the custom files: {problem}");
+        self.custom_status.problem = Some(problem);
+        self.custom = CustomFiles::default();
+        self.write_files(access)
+    }
+
+    /// A reload would not be enough, because the command line depends on the custom files.
+    async fn restart_prometheus(&mut self) {
+        let command = monitor::prometheus_command(
+            &self.settings.data_dir,
+            &self.own,
+            &self.custom.prometheus,
+        );
+        self.prometheus.restart_with(command).await;
     }
 
     /// Starts each of Prometheus, Grafana and Alertmanager that is installed but not running.
@@ -248,7 +270,8 @@ impl Service for MonitorService {
     }
 
     async fn poll(&mut self, access: &Access) -> Option<Status> {
-        if let Err(error) = self.load_custom_files(access).await {
+        let recovered = self.recover_from_custom_files(access).await;
+        if let Err(error) = self.load_custom_files(access).await.and(recovered) {
             tracing::warn!("{error:#}");
         }
         let mut status = self.keep_components_running(access).await;

@@ -129,7 +129,15 @@ async fn check_custom_files(
     Ok(match custom_files::read(monitor, &facts.custom_files)? {
         Wanted::Known(files) => {
             discovery::custom_files::check(member, &files).await?;
-            (Outcome::Pass, "the custom files are valid".to_owned())
+            let loaded = facts.service_status.as_ref().and_then(|it| it.custom_files.as_ref());
+            let loaded = loaded.filter(|it| it.revision == custom_files::manifest(&files).revision);
+            match loaded.and_then(|it| it.problem.as_ref()) {
+                Some(why) => (
+                    Outcome::Warn,
+                    format!("the monitor is running without these custom files: {why:.300}"),
+                ),
+                None => (Outcome::Pass, "promtool accepts the custom files".to_owned()),
+            }
         }
         Wanted::Unknown(path) => {
             let path = path.display();

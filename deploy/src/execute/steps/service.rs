@@ -90,11 +90,12 @@ pub(crate) async fn write_custom_files(run: &Run<'_>, member: &Member, _: &HostP
                     return Err(failed(&problem)
                         .hint("the monitor runs without any custom files until you fix this"));
                 }
-                Some(_) => return wait(run, member, deadline, Duration::ZERO).await,
+                Some(_) if status.problem.is_none() => return Ok(()),
+                Some(_) => {}
             }
         }
         if Instant::now() > deadline {
-            return Err(failed("it did not respond in time")
+            return Err(failed("it did not become healthy in time")
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

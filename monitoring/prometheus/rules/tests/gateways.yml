@@ -94,3 +94,16 @@ tests:
       - alertname: PaxosGatewayRestarting
         eval_time: 5m
         exp_alerts: []
+
+  - name: 'a stopped gateway is removed while Prometheus restarts, so its series get no stale marker'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos-gateway",cluster="demo",gateway="shop"}', values: '0'}
+      - {series: 'paxos_monitor_gateway_host_up{cluster="demo",gateway="shop"}', values: '1'}
+    alert_rule_test:
+      - alertname: PaxosGatewayDead
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosGatewayDown
+        eval_time: 2m
+        exp_alerts: []

@@ -24,6 +24,9 @@ pub(super) struct Component {
     child: Option<Child>,
     starts_at: Instant,
     is_ready: bool,
+    /// Whether any process with the current command line has become ready.
+    has_been_ready: bool,
+    has_exited: bool,
     /// Why the last child process exited or failed to start. Cleared once the component is ready.
     failure: Option<String>,
     /// The `err` field of the component's most recent log line that had one.
@@ -39,6 +42,8 @@ impl Component {
             child: None,
             starts_at: Instant::now(),
             is_ready: false,
+            has_been_ready: false,
+            has_exited: false,
             failure: None,
             last_error: watch::Sender::default(),
         }
@@ -62,6 +67,11 @@ impl Component {
         self.is_ready
     }
 
+    /// Returns whether the component has exited without ever becoming ready.
+    pub(super) fn fails_to_start(&self) -> bool {
+        self.has_exited && !self.has_been_ready
+    }
+
     pub(super) fn last_error(&self) -> Option<String> {
         self.last_error.borrow().clone()
     }
@@ -75,6 +85,7 @@ impl Component {
         };
         if let State::Exited(status) = state {
             self.child = None;
+            self.has_exited = true;
             self.note_failure(format!("exited with {status}"));
         }
         if self.child.is_none() && Instant::now() >= self.starts_at {
@@ -88,6 +99,7 @@ impl Component {
         }
         self.is_ready = state == State::Ready;
         if self.is_ready {
+            self.has_been_ready = true;
             self.failure = None;
             return Ok(());
         }
@@ -114,7 +126,10 @@ impl Component {
             for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
                 let line = redact_urls(&String::from_utf8_lossy(&line));
                 tracing::info!("{name}: {line}");
-                if let Some((_, error)) = line.split_once(" err=") {
+                // Prometheus follows the errors in its configuration with a summary that omits them.
+                if let Some((_, error)) = line.split_once(" err=")
+                    && !error.contains("one or more errors occurred")
+                {
                     last_error.send_replace(Some(error.replace(['"', '\\'], "")));
                 }
             }
@@ -130,7 +145,7 @@ impl Component {
             let _ = child.kill().await;
         }
         self.child = None;
-        self.is_ready = false;
+        (self.is_ready, self.has_been_ready, self.has_exited) = (false, false, false);
         self.starts_at = Instant::now();
         self.command = command;
     }

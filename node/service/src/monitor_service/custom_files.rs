@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use api::custom_files::{self, CustomFiles};
+use api::custom_files::{self, CustomFiles, redact_yaml_error};
 use api::receivers::redact_urls;
 use monitoring::monitor::{self, PROMETHEUS_CONFIG};
 use tokio::process::Command;
@@ -49,11 +49,6 @@ pub(super) async fn check(dir: &Path) -> Result<()> {
     let output =
         tokio::time::timeout(PROMTOOL_TIMEOUT, output).await.context("promtool timed out")??;
     let errors = redact_urls(String::from_utf8_lossy(&output.stderr).trim());
-    ensure!(output.status.success(), "promtool rejects them: {}", without_values(&errors));
+    ensure!(output.status.success(), "promtool rejects them: {}", redact_yaml_error(&errors));
     Ok(())
-}
-
-/// Removes the values that promtool's YAML parser quotes in backticks, because they may be secret.
-fn without_values(text: &str) -> String {
-    Vec::from_iter(text.split('`').step_by(2)).join("...")
 }

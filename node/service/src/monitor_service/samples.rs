@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::service::ComponentSettings;
+use monitoring::monitor::custom::is_reserved;
 use serde_json::Value;
 
 use super::{read_local, web};
@@ -33,6 +34,8 @@ pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     let mut critical_alerts =
         Vec::from_iter(alerts.iter().map(|labels| label(labels, "alertname")));
     critical_alerts.dedup();
+    // The operator's own alerts say nothing about the cluster's health.
+    critical_alerts.retain(|name| is_reserved("alert", name));
     let targets = query(settings, &targets_query).await?;
     Some(Samples {
         are_current: !query(settings, &health_query).await?.is_empty(),

@@ -221,6 +221,15 @@ impl Client<'_> {
         }
     }
 
+    async fn alerts_silenced_by(&self, entries: &[&Entry]) -> Result<Vec<Value>> {
+        let mut alerts = self.get_list(direct_alerts::PATH).await?;
+        alerts.retain(|alert| {
+            let mut ids = alert["status"]["silencedBy"].as_array().into_iter().flatten();
+            ids.any(|id| entries.iter().any(|entry| *id == entry.id))
+        });
+        Ok(alerts)
+    }
+
     /// Removes the silences of hosts that are running again. First gives their alerts `timeout` to
     /// resolve, because Alertmanager would otherwise send them.
     async fn expire(&self, access: &Access, timeout: Duration) -> Result<()> {
@@ -228,15 +237,21 @@ impl Client<'_> {
         let verdicts = join_all(entries.iter().map(|entry| entry.is_obsolete(access))).await;
         let obsolete = entries.iter().zip(verdicts).filter(|(_, is_obsolete)| *is_obsolete);
         let obsolete = Vec::from_iter(obsolete.map(|(entry, _)| entry));
+        if obsolete.is_empty() {
+            return Ok(());
+        }
         let deadline = Instant::now() + timeout;
-        while !obsolete.is_empty() && Instant::now() < deadline {
-            let alerts = self.get_list(direct_alerts::PATH).await?;
-            let mut ids =
-                alerts.iter().filter_map(|it| it["status"]["silencedBy"].as_array()).flatten();
-            if !ids.any(|id| obsolete.iter().any(|entry| *id == entry.id)) {
-                break;
-            }
+        while !self.alerts_silenced_by(&obsolete).await?.is_empty() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
+        }
+        // A Prometheus that has restarted does not resolve its earlier alerts. The remaining alerts
+        // of a whole cluster can be real: they may concern hosts that are still stopped.
+        let of_hosts =
+            Vec::from_iter(obsolete.iter().copied().filter(|it| it.scope != Scope::Cluster));
+        for mut alert in self.alerts_silenced_by(&of_hosts).await? {
+            alert["endsAt"] = date::rfc3339(SystemTime::now()).into();
+            web::post(self.alertmanager.url(direct_alerts::PATH), json!([alert]).to_string())
+                .await?;
         }
         for entry in obsolete {
             self.remove(entry).await?;

@@ -15,7 +15,7 @@ use crate::scenarios::monitor::http_get;
 use crate::scenarios::prometheus::query;
 
 const RULES: &str = "groups: [{name: mine, interval: 1s, rules: [{record: mine, expr: 'up{job=\"mine\"}'}, \
-                     {alert: Mine, expr: mine, labels: {severity: critical}}]}]";
+                     {alert: PaxosMine, expr: mine, labels: {severity: critical}}]}]";
 
 #[test]
 #[ignore = "needs root"]
@@ -80,7 +80,7 @@ fn custom_files_work(purpose: &str, scrape_seconds: u64) {
     let tunnel = system.open_tunnel("prometheus");
     let has = |expression: &str| !query(&tunnel.address, expression).is_empty();
     let is_scraped =
-        within(Duration::from_secs(180), || has("ALERTS{alertname='Mine'}").then_some(()));
+        within(Duration::from_secs(180), || has("ALERTS{alertname='PaxosMine'}").then_some(()));
     assert!(is_scraped.is_some());
     for _ in 0..scrape_seconds {
         assert!(has("process_open_fds{job='mine'}"), "the samples are visible between scrapes");
@@ -115,6 +115,15 @@ fn custom_files_work(purpose: &str, scrape_seconds: u64) {
     assert!(config().contains("job_name: mine") && config().contains("/write"));
     let dashboards = || system.sh("n1", "cat /var/lib/paxos-*-monitor/grafana/custom/* || true");
     assert!(dashboards().contains("Mine"));
+
+    // promtool accepts this file, but Prometheus does not start with it.
+    write(
+        "remote.yml",
+        &remote.replace("authorization", "tls_config: {ca_file: /no-ca}, authorization"),
+    );
+    system.ctl("up -n monitor --yes").expect(4).prints("Prometheus did not start").prints("/no-ca");
+    system.await_status(&["running without its custom files", "scrapes 1 of 1 target"]);
+    system.ctl("check -n monitor").prints("/no-ca");
 
     fall_back_without_a_usable_file(&system, &tunnel.address);
 

@@ -290,3 +290,15 @@ fn gateway_in_a_crash_loop_sends_one_critical_message_but_restarts_send_none() {
     lab.outage("a gateway keeps crashing", "PaxosGatewayRestarting", crash_loop, || {});
     assert!(!lab.inbox.at("/hook").concat().contains("jobs"));
 }
+
+#[test]
+#[ignore = "long run"]
+fn start_that_fails_on_one_node_still_ends_the_silence_of_the_cluster() {
+    let Some(lab) = MonitoredSystem::new("partstart", &[]) else { return };
+    lab.system.ctl("stop --all --silence 1h --yes").expect(0);
+    lab.system.ctl("start -n monitor").expect(0);
+    lab.system.block("n3", 7380);
+    lab.system.sh("n3", "nft 'add chain inet blocked in { type filter hook input priority 0; tcp dport 7380 drop; }'");
+    assert_ne!(lab.system.ctl("start --settle 15s").code, 0);
+    lab.system.ctl("status").never_prints("silenced");
+}

@@ -70,7 +70,10 @@ fn planned_stop_silences_only_its_own_alerts_until_the_next_start() {
     assert_eq!(alerts.add(all_down), "sent");
     system.ctl("stop -n jobs --silence 1h --yes").expect(0);
     assert_eq!(alerts.add(all_down), "silenced");
+    // No Prometheus resolves this alert, as after a restart of Prometheus.
+    assert_eq!(alerts.add("PaxosGatewayDown gateway=jobs severity=warning"), "silenced");
     system.ctl("start -n jobs").expect(0);
+    assert!(!http_get(&alerts.tunnel.address, "/api/v2/alerts").1.contains("PaxosGatewayDown"));
     system
         .ctl("status")
         .prints("silenced: shop (")
