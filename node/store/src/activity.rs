@@ -159,7 +159,12 @@ impl Activity {
     /// Adds an executed request's commands to the statistics, the slow log and the `MONITOR`
     /// output.
     pub fn add(&mut self, log: CallLog, caller: Caller<'_>) {
-        let calls = log.into_calls();
+        let has_hit_limit = log.rejection().is_some();
+        let mut calls = log.into_calls();
+        // A limit can abort a request after its commands have succeeded. The outermost one is last.
+        if has_hit_limit && let Some((_, outermost)) = calls.totals.last_mut() {
+            outermost.failed_calls = outermost.failed_calls.max(1);
+        }
         self.totals.hits += calls.hits;
         self.totals.misses += calls.misses;
         let is_own = !matches!(caller, Caller::Node(_));

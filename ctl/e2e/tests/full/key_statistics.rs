@@ -29,8 +29,9 @@ async fn command_metrics_add_up_across_nodes_and_survive_a_reset() {
         ] {
             send(client, line).await;
         }
-        let result = send(client, "SETRANGE large 900000 x").await;
-        assert_eq!(result, CommandResult::Rejected("OOM".to_owned()));
+        for line in ["SETBIT large 4800000 1", "SETRANGE large 900000 x"] {
+            assert_eq!(send(client, line).await, CommandResult::Rejected("OOM".to_owned()));
+        }
         until("the key expires", async || {
             matches!(
                 send(client, "DBSIZE").await,
@@ -62,9 +63,12 @@ async fn command_metrics_add_up_across_nodes_and_survive_a_reset() {
     ] {
         until(name, async || sum(name).await == expected).await;
     }
-    let failed = sum(r#"paxos_commands_failed_calls_total{cmd="setrange"}"#).await;
-    let rejected = sum(r#"paxos_commands_rejected_calls_total{cmd="setrange"}"#).await;
-    assert_eq!(failed + rejected, 3.0);
+    for command in ["setbit", "setrange"] {
+        let count = async |kind| {
+            sum(&format!("paxos_commands_{kind}_calls_total{{cmd=\"{command}\"}}")).await
+        };
+        assert_eq!(count("failed").await + count("rejected").await, 3.0, "{command}");
+    }
 }
 
 fn debug_memory(cluster: &TestCluster, options: &str) -> CommandOutput {

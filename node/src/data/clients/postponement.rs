@@ -140,8 +140,16 @@ impl Clients {
 
     pub(in crate::data) fn reject_postponed(&mut self, id: RequestId, text: &str) {
         match self.remove_first_held(id.client_id) {
-            Some(ClientRequest::Exec(_)) => self.complete(id, &Transaction::discard_error(text)),
-            _ => self.complete(id, &Reply::error(text.to_owned())),
+            Some(ClientRequest::Exec(_)) => {
+                self.statistics.activity.add_rejected("exec");
+                self.complete(id, &Transaction::discard_error(text));
+            }
+            other => {
+                if let Some(ClientRequest::Command(write)) = other {
+                    self.statistics.activity.add_rejected(write.call().spec.name);
+                }
+                self.complete(id, &Reply::error(text.to_owned()));
+            }
         }
     }
 

@@ -51,7 +51,7 @@ async fn client_commands_cover_idle_and_blocked_clients_of_another_gateway() {
 
     let leader = first_leader % 3 + 1;
     until("the leadership is transferred", || {
-        admin(&cluster, leader, &format!("transfer {leader}")).is_ok()
+        (1..=3).any(|at| admin(&cluster, at, &format!("transfer {leader}")).is_ok())
     });
     let at_leader = format!("id={leader}");
     until("the operator uses the new leader", || {

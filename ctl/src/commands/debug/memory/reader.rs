@@ -21,6 +21,8 @@ const BATCH_KEYS: u64 = 100;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The part of `used_memory` that an empty store has too.
 const EMPTY_STORE_BYTES: u64 = 1 << 20;
+/// The index entry for a TTL, which `MEMORY USAGE` does not include.
+const TTL_BYTES: u64 = 24;
 const DATABASES: u32 = 16;
 /// Interval between progress lines if stderr is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,6 +34,7 @@ pub(super) struct Store {
     pub(super) limit_bytes: u64,
     /// The index and key count of each database that has keys.
     databases: Vec<(u32, u64)>,
+    ttl_count: u64,
 }
 
 impl Store {
@@ -48,7 +51,10 @@ impl Store {
             let value = text.lines().find_map(|line| line.strip_prefix(prefix))?;
             value.split(',').next()?.parse().ok()
         };
+        let ttl_counts =
+            text.split(",expires=").skip(1).filter_map(|it| it.split(',').next()?.parse().ok());
         Ok(Store {
+            ttl_count: ttl_counts.fold(0, u64::saturating_add),
             used_bytes: number("used_memory:").ok_or_else(|| unexpected_reply("INFO"))?,
             limit_bytes: number("maxmemory:").unwrap_or(0),
             databases: (0..DATABASES)
@@ -61,9 +67,11 @@ impl Store {
         self.databases.iter().fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
-    /// Returns the memory that all keys together should use.
+    /// Returns what `MEMORY USAGE` should add up to.
     pub(super) fn key_bytes(&self) -> u64 {
-        self.used_bytes.saturating_sub(EMPTY_STORE_BYTES)
+        self.used_bytes
+            .saturating_sub(EMPTY_STORE_BYTES)
+            .saturating_sub(TTL_BYTES.saturating_mul(self.ttl_count))
     }
 }
 
