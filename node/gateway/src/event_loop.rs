@@ -35,6 +35,8 @@ const ACCEPTS_MAX: usize = 64;
 /// File descriptors reserved for shared upstream connections, heartbeats, rejected clients, HTTP
 /// and DNS.
 const RESERVED_FILES: usize = SHARED_UPSTREAMS_MAX + 128;
+/// The part of [`RESERVED_FILES`] that commands such as `CLIENT LIST` can use at the client limit.
+const BROADCAST_FILES: usize = 32;
 /// Number of connections that the gateway accepts beyond its client limit, just to send them an
 /// error.
 const REJECTED_MAX: usize = 32;
@@ -154,6 +156,7 @@ impl EventLoop {
         must_stop: &AtomicBool,
         requests: &Receiver<ControlRequest>,
     ) -> Result<(), Vec<Misconfiguration>> {
+        self.gateway.limit_descriptors(2 * self.client_count_max + BROADCAST_FILES);
         tracing::info!(
             clients_max = self.client_count_max,
             "listening for clients at {}",

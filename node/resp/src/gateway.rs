@@ -27,6 +27,9 @@ pub const VERSION: u16 = 1;
 /// The client name of a shared upstream connection, shown to operators. Nodes of release 0.2 also
 /// use this name to recognize such a connection, because they predate [`UpstreamKind`].
 pub const SHARED_UPSTREAM_NAME: &str = "gateway-shared";
+/// The client name of a connection that carries a single command, such as `CLIENT LIST`, to a node
+/// other than the client's own.
+pub const BROADCAST_NAME: &str = "gateway-broadcast";
 /// The shortest timeout that a client is expected to have. A client that disconnects sooner than
 /// this after its last command is assumed to have finished sending, not to have timed out.
 pub const TIMED_OUT_US: u64 = 100_000;

@@ -113,7 +113,12 @@ impl ServerView for NodeView<'_> {
             user_seconds: usage.user_seconds,
             system_seconds: usage.system_seconds,
             system: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
-            connection_count: data.clients.table.listed_clients().count(),
+            connection_count: data
+                .clients
+                .table
+                .listed_clients()
+                .filter(|it| !it.connection.is_broadcast())
+                .count(),
             blocked_count: data.blocked_count(),
             subscriber_count,
             watching_count: data

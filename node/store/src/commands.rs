@@ -226,7 +226,9 @@ pub fn execute_local(
             Handler::Help => Ok(help(argv)),
             _ => unreachable!("{} is not a local command", spec.name),
         });
-    context.activity.add(log, context.connection.caller());
+    if !context.connection.is_broadcast() {
+        context.activity.add(log, context.connection.caller());
+    }
     outcome.unwrap_or_else(|error| error)
 }
 

@@ -8,7 +8,7 @@
 
 mod merge;
 
-use resp::gateway::{Frame, put_command};
+use resp::gateway::{BROADCAST_NAME, Frame, put_command};
 use resp::{Command, CommandBuf};
 
 use crate::nodes::{NodeKey, Nodes};
@@ -16,19 +16,21 @@ use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{State, is_error};
 
 /// Maximum time to wait for clients that are being rerouted, and thus registered on no node.
-const SETTLE_TICKS_MAX: u64 = 10;
+const SETTLE_TICKS_MAX: u64 = 12;
 /// Maximum time to wait for a node that still replies to heartbeats.
 const REPLY_TICKS_MAX: u64 = 10;
-/// The client name of a broadcast connection.
-const CONNECTION_NAME: &str = "gateway-broadcast";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     ClientList,
-    /// `CLIENT KILL` or `CLIENT UNBLOCK`. No node may receive it twice.
-    ClientChange,
-    /// `INFO` with the `clients` section. It never waits for rerouted clients, because some
-    /// libraries send it on each new connection.
+    /// `CLIENT KILL` by address, user or type. It is repeated if a node fails meanwhile, because its
+    /// victims then move to a node that has already executed it.
+    Kill,
+    /// `CLIENT KILL ID` or `CLIENT UNBLOCK`. No node may receive it twice, and a rerouted client has
+    /// a new id anyway.
+    ById,
+    /// `INFO` with the `clients` section. It never waits for rerouted clients or for a spare
+    /// connection, because some libraries send it on each new connection.
     Info,
 }
 
@@ -48,7 +50,11 @@ impl Kind {
         }
         match command.words_after(1).next()? {
             word if is(word, &["list"]) => Some(Kind::ClientList),
-            word if is(word, &["kill", "unblock"]) => Some(Kind::ClientChange),
+            word if is(word, &["unblock"]) => Some(Kind::ById),
+            word if is(word, &["kill"]) => {
+                let has_id = command.words_after(2).step_by(2).any(|filter| is(filter, &["id"]));
+                Some(if has_id { Kind::ById } else { Kind::Kill })
+            }
             _ => None,
         }
     }
@@ -63,6 +69,8 @@ pub(crate) struct Broadcast {
     sent_at_tick: Option<u64>,
     pending: Vec<Pending>,
     replies: Vec<Vec<u8>>,
+    /// Whether the caller lost its own connection after a [`Kind::ById`] was sent.
+    is_interrupted: bool,
 }
 
 #[derive(Debug)]
@@ -91,6 +99,7 @@ impl Broadcast {
             sent_at_tick: None,
             pending,
             replies,
+            is_interrupted: false,
         }
     }
 
@@ -104,14 +113,22 @@ impl Broadcast {
     ) -> bool {
         let tick = nodes.current_tick();
         let may_wait = tick < self.began_at_tick + SETTLE_TICKS_MAX && !nodes.is_settled();
-        if may_wait && self.kind == Kind::ClientList {
+        if may_wait && matches!(self.kind, Kind::ClientList | Kind::Kill) {
             self.cancel(sockets);
         }
         let sent_at_tick = match self.sent_at_tick {
             Some(tick) => tick,
             None if may_wait && self.kind != Kind::Info => return false,
             None => {
-                self.send(caller, nodes, sockets);
+                let others = nodes.serving_members_except(caller.node);
+                // `INFO` leaves some connections for the commands that must not skip a node.
+                let reserve = if self.kind == Kind::Info { others.len() } else { 0 };
+                if sockets.has_spare(others.len() + reserve) {
+                    self.send(caller, others, nodes, sockets);
+                } else if self.kind != Kind::Info {
+                    return false;
+                }
+                self.sent_at_tick = Some(tick);
                 tick
             }
         };
@@ -125,13 +142,18 @@ impl Broadcast {
         self.pending.is_empty()
     }
 
-    fn send(&mut self, caller: &Caller<'_>, nodes: &Nodes, sockets: &mut Sockets) {
-        self.sent_at_tick = Some(nodes.current_tick());
-        let name = CommandBuf::of(["HELLO", "2", "SETNAME", CONNECTION_NAME]);
+    fn send(
+        &mut self,
+        caller: &Caller<'_>,
+        others: Vec<NodeKey>,
+        nodes: &Nodes,
+        sockets: &mut Sockets,
+    ) {
+        let name = CommandBuf::of(["HELLO", "2", "SETNAME", BROADCAST_NAME]);
         let handshake =
             Vec::from_iter(caller.state.credentials().into_iter().chain([name.as_command()]));
         let command = self.for_other_nodes(caller.command);
-        for node in nodes.serving_members_except(caller.node) {
+        for node in others {
             let socket = nodes.connect(node, Role::Broadcast { client: caller.socket }, sockets);
             for command in handshake.iter().chain([&command.as_command()]) {
                 sockets.write(socket, |out| put_command(out, command.words()));
@@ -146,10 +168,10 @@ impl Broadcast {
         match self.kind {
             Kind::Info => CommandBuf::of(["INFO", "clients"]),
             // `SKIPME no` refers to the caller, not to the broadcast connection. The last one counts.
-            Kind::ClientChange if is_kill_with_filters => {
+            Kind::Kill | Kind::ById if is_kill_with_filters => {
                 CommandBuf::of(command.words().chain([&b"SKIPME"[..], b"yes"]))
             }
-            Kind::ClientChange | Kind::ClientList => command.to_buf(),
+            Kind::Kill | Kind::ById | Kind::ClientList => command.to_buf(),
         }
     }
 
@@ -174,22 +196,33 @@ impl Broadcast {
         self.pending.retain(|pending| pending.socket != socket);
     }
 
-    /// Closes all connections. Unless the command changes something, it is then sent again.
+    /// Closes all connections. The command is then sent again, if that is safe.
     pub(crate) fn cancel(&mut self, sockets: &mut Sockets) {
         for pending in self.pending.drain(..) {
             sockets.close(pending.socket);
         }
-        if self.kind != Kind::ClientChange {
-            self.sent_at_tick = None;
+        if self.kind == Kind::ById {
+            self.is_interrupted = self.sent_at_tick.is_some();
+            return;
+        }
+        self.sent_at_tick = None;
+        // The clients that were killed so far still count.
+        if self.kind != Kind::Kill {
             self.replies.clear();
         }
+    }
+
+    /// Returns what to use as the reply of the caller's node, if the command must not be sent there.
+    pub(crate) fn substitute_reply(&self) -> Option<Vec<u8>> {
+        let error = self.replies.iter().find(|reply| is_error(reply));
+        self.is_interrupted.then(|| error.cloned().unwrap_or(b":0\r\n".to_vec()))
     }
 
     /// Adds the other nodes' replies to that of the caller's node.
     pub(crate) fn merge(&self, own: &[u8]) -> Vec<u8> {
         let merged = match self.kind {
             Kind::ClientList => merge::lists(own, &self.replies),
-            Kind::ClientChange => merge::counts(own, &self.replies),
+            Kind::Kill | Kind::ById => merge::counts(own, &self.replies),
             Kind::Info => merge::info(own, &self.replies),
         };
         merged.unwrap_or_else(|| own.to_vec())

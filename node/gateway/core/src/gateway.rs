@@ -17,7 +17,7 @@ use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
 /// Maximum length of a heartbeat reply. A server that sends more is not a node.
 const STATUS_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of idle clients that reconnect per tick, so that they do not delay busy ones.
-const RECONNECTS_MAX: usize = 256;
+const RECONNECTS_MAX: usize = 512;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -102,12 +102,19 @@ impl Gateway {
             self.change(socket, Client::tick);
         }
         if self.is_ready() {
-            for socket in
-                self.clients.sockets_where(Client::needs_reconnect).into_iter().take(RECONNECTS_MAX)
-            {
+            let mut idle = self.clients.sockets_where(Client::needs_reconnect);
+            // Tools look for clients by name, so those go first.
+            idle.sort_by_key(|socket| !self.clients.get(*socket).is_some_and(Client::has_name));
+            for socket in idle.into_iter().take(RECONNECTS_MAX) {
                 self.change(socket, Client::reconnect);
             }
         }
+    }
+
+    /// Sets how many file descriptors the clients may use. Each has two, and the rest is available
+    /// for short-lived connections, such as those of `CLIENT LIST`.
+    pub fn limit_descriptors(&mut self, count: usize) {
+        self.shared.sockets.descriptors_max = Some(count);
     }
 
     /// Replaces [`Settings::seeds`]. This does not reroute any client.

@@ -50,6 +50,18 @@ pub(crate) enum Role {
     Heartbeat,
 }
 
+impl Role {
+    /// Returns how many of [`Sockets::descriptors_max`] a socket with this role takes. A client
+    /// reserves one for its upstream connection. The other roles have a separate reserve.
+    fn descriptors(self) -> usize {
+        match self {
+            Role::Client => 2,
+            Role::PreviousUpstream { .. } | Role::Broadcast { .. } => 1,
+            Role::Upstream { .. } | Role::SharedUpstream | Role::Heartbeat => 0,
+        }
+    }
+}
+
 /// A FIFO byte buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
@@ -97,11 +109,15 @@ pub(crate) struct Sockets {
     open: FxHashMap<Socket, Connection>,
     last_number: u64,
     outputs: VecDeque<Output>,
+    /// See [`crate::Gateway::limit_descriptors`].
+    pub(crate) descriptors_max: Option<usize>,
+    descriptors: usize,
 }
 
 impl Sockets {
     pub(crate) fn add(&mut self, role: Role) -> Socket {
         self.last_number += 1;
+        self.descriptors += role.descriptors();
         let socket = Socket(self.last_number);
         let (unsent, unread) = Default::default();
         self.open
@@ -116,7 +132,8 @@ impl Sockets {
     }
 
     pub(crate) fn close(&mut self, socket: Socket) {
-        if self.open.remove(&socket).is_some() {
+        if let Some(connection) = self.open.remove(&socket) {
+            self.descriptors -= connection.role.descriptors();
             self.outputs.push_back(Output::Close(socket));
         }
     }
@@ -125,8 +142,15 @@ impl Sockets {
         self.open.get(&socket).map(|connection| connection.role)
     }
 
+    /// Whether `count` more connections leave every client its upstream connection.
+    pub(crate) fn has_spare(&self, count: usize) -> bool {
+        self.descriptors_max.is_none_or(|max| self.descriptors + count <= max)
+    }
+
     pub(crate) fn set_role(&mut self, socket: Socket, role: Role) {
         if let Some(connection) = self.open.get_mut(&socket) {
+            self.descriptors =
+                self.descriptors + role.descriptors() - connection.role.descriptors();
             connection.role = role;
         }
     }

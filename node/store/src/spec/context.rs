@@ -6,7 +6,7 @@ use std::time::Duration;
 use config::Behaviour;
 
 use crate::activity::{Activity, Caller};
-use crate::resp::gateway::UpstreamKind;
+use crate::resp::gateway::{BROADCAST_NAME, UpstreamKind};
 use crate::resp::{Protocol, Reply};
 use crate::state::{DatabaseStats, EventFlags, ScriptCounts, StoreStats, UserId, Users};
 
@@ -143,6 +143,11 @@ impl ConnectionState {
 
     pub fn is_upstream(&self) -> bool {
         self.upstream_kind.is_some()
+    }
+
+    /// Whether a gateway uses this connection to repeat a command that another node counts.
+    pub fn is_broadcast(&self) -> bool {
+        self.upstream_kind == Some(UpstreamKind::Shared) && self.name == BROADCAST_NAME
     }
 
     pub fn become_upstream(&mut self, kind: UpstreamKind) {

@@ -1,9 +1,8 @@
 //! Merges the replies of several nodes. Each function returns `None` if the reply of the caller's
 //! own node stands as it is, for example because it is an error.
 
+use resp::gateway::BROADCAST_NAME;
 use rustc_hash::FxHashSet;
-
-use super::CONNECTION_NAME;
 
 /// The fields of `INFO clients` that count connections.
 const CLIENT_COUNTS: [&str; 5] = [
@@ -23,8 +22,8 @@ pub(super) fn lists(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
         // different clients.
         let identity = |line| (field(line, "addr="), field(line, "name="));
         for line in text.split_inclusive('\n') {
-            let is_broadcast = field(line, "name=") == Some(CONNECTION_NAME)
-                && matches!(field(line, "cmd="), Some("client|list" | "info"));
+            let is_broadcast = field(line, "name=") == Some(BROADCAST_NAME)
+                && field(line, "cmd=") == Some("client|list");
             if !is_broadcast && !listed.contains(&identity(line)) {
                 merged.push_str(line);
             }
@@ -59,11 +58,9 @@ pub(super) fn info(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
     let total = |line: &str| {
         let (name, own) =
             CLIENT_COUNTS.iter().find_map(|name| Some((*name, value(line, name)?)))?;
-        // Each of the other nodes also counts the broadcast connection.
-        let excess = u32::from(name == "connected_clients");
         let texts = others.iter().filter_map(|reply| text_of(reply));
         let values = texts.filter_map(|text| text.lines().find_map(|line| value(line, name)));
-        let sum: u64 = values.map(|value| u64::from(value.saturating_sub(excess))).sum();
+        let sum: u64 = values.map(u64::from).sum();
         Some(format!("{name}:{}\r\n", u64::from(own) + sum))
     };
     let lines = text_of(own)?.split_inclusive('\n');

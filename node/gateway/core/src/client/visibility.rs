@@ -28,10 +28,13 @@ impl Client {
     pub(super) fn retire_upstream(&mut self, shared: &mut Shared) {
         self.close_previous(shared);
         let Some(upstream) = self.upstream.take() else { return };
+        self.is_unlisted = true;
+        if !shared.sockets.has_spare(1) {
+            return shared.sockets.close(upstream.socket);
+        }
         shared.sockets.set_role(upstream.socket, Role::PreviousUpstream { client: self.socket });
         let closes_at_tick = shared.nodes.current_tick() + OVERLAP_TICKS;
         self.previous = Some(Previous { socket: upstream.socket, closes_at_tick });
-        self.is_unlisted = true;
     }
 
     pub(crate) fn on_previous_frame(&mut self, frame: &Frame<'_>, shared: &mut Shared) {
@@ -57,6 +60,10 @@ impl Client {
             && self.upstream.is_none()
             && self.phase == Phase::Open
             && !self.is_searching()
+    }
+
+    pub(crate) fn has_name(&self) -> bool {
+        !self.state.name().is_empty()
     }
 
     /// Opens an upstream connection for an idle client. A failure is not a reason to close it.
@@ -96,6 +103,10 @@ impl Client {
             Caller { socket: self.socket, node: upstream.node, state: &self.state, command };
         let broadcast =
             self.broadcast.get_or_insert_with(|| Box::new(Broadcast::new(kind, &shared.nodes)));
+        if let Some(reply) = broadcast.substitute_reply() {
+            self.forward_reply(&reply, shared);
+            return false;
+        }
         broadcast.advance(&caller, &shared.nodes, &mut shared.sockets)
     }
 

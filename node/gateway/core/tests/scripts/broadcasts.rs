@@ -64,7 +64,7 @@ fn replies_of_all_nodes_are_merged() {
             "INFO",
             "INFO clients",
             [1, 3, 5].map(info),
-            bulk("connected_clients:7\r\nmaxclients:9\r\nblocked_clients:9\r\n"),
+            bulk("connected_clients:9\r\nmaxclients:9\r\nblocked_clients:9\r\n"),
         ),
         (
             "CLIENT UNBLOCK 7",
@@ -109,7 +109,7 @@ fn node_that_does_not_reply_is_left_out() {
 }
 
 #[test]
-fn kill_is_not_repeated_on_the_other_nodes_after_a_reroute() {
+fn kill_by_id_is_not_repeated_after_a_reroute() {
     let (mut harness, client) = connected();
     harness.send(client, "CLIENT KILL ID 7");
     serve(&mut harness, "n2", "SKIPME yes", ":0\r\n");
@@ -117,8 +117,33 @@ fn kill_is_not_repeated_on_the_other_nodes_after_a_reroute() {
     harness.break_upstream();
     harness.run_ticks(20);
     assert!(harness.upstreams_to("n3").is_empty());
-    harness.expect("link; CLIENT KILL ID 7", &[Frame::Reply(b":0\r\n")]);
+    harness.expect("link", &[]);
     assert_eq!(harness.replies(client), ":1\r\n");
+}
+
+#[test]
+fn kill_by_address_is_repeated_after_the_clients_of_a_frozen_node_are_rerouted() {
+    let (mut harness, client) = connected();
+    harness.nodes.remove("n3");
+    harness.send(client, "CLIENT KILL ADDR a:1");
+    serve(&mut harness, "n2", "SKIPME yes", ":0\r\n");
+    harness.run_ticks(12);
+    serve(&mut harness, "n2", "SKIPME yes", ":1\r\n");
+    serve(&mut harness, "n1", "CLIENT KILL ADDR a:1", ":0\r\n");
+    assert_eq!(harness.replies(client), ":1\r\n");
+}
+
+#[test]
+fn without_spare_descriptors_info_covers_one_node_and_a_list_waits() {
+    let (mut harness, client) = connected();
+    harness.gateway.limit_descriptors(3);
+    harness.send(client, "INFO; CLIENT LIST");
+    serve(&mut harness, "n1", "INFO", &bulk(""));
+    harness.run_ticks(20);
+    assert!(harness.upstreams_to("n2").is_empty());
+    harness.gateway.limit_descriptors(4);
+    harness.run_ticks(1);
+    assert_eq!(harness.upstreams_to("n2").len(), 1);
 }
 
 #[test]
