@@ -143,7 +143,9 @@ impl Verb {
                 Inspect::Status(_) | Inspect::Logs(_) | Inspect::Call(_) | Inspect::Bench(_)
             ) | Verb::Run(Run::Start(_))
                 | Verb::SetUp(SetUp::User(_))
-                | Verb::Data(Data::Import(_) | Data::Export(_))
+                | Verb::Data(
+                    Data::Import(_) | Data::Export(_) | Data::Debug(debug::DebugCommand::Memory(_))
+                )
         )
     }
 

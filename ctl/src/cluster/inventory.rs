@@ -14,7 +14,7 @@ use crate::local::loopback::{self, State};
 use crate::ui::Style;
 
 const COMMANDS_FOR_RUN: &str =
-    "`status`, `logs`, `call`, `bench`, `user`, `start`, `import` and `export`";
+    "`status`, `logs`, `call`, `bench`, `user`, `start`, `import`, `export` and `debug memory`";
 
 /// Returns true if the selected cluster is a `paxosctl run` directory rather than an inventory.
 pub fn is_run_dir(global: &Global) -> bool {

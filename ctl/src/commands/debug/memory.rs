@@ -98,7 +98,7 @@ fn print(store: &Store, is_sampled: bool, report: &Report, context: &Context) {
             group_digits(report.read_count)
         ));
     }
-    let shorten = |name: &str| match name.len() > NAME_CHARS_MAX {
+    let shorten = |name: &str| match name.chars().count() > NAME_CHARS_MAX {
         true => Cell::from(format!("{name:.0$}...", NAME_CHARS_MAX - 3)),
         false => Cell::from(name),
     };

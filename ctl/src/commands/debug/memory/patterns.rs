@@ -1,7 +1,8 @@
 //! Groups keys by pattern.
 //!
 //! A key is split into parts at delimiters such as `:`. Whatever looks like an id becomes `*`. So do
-//! the parts that follow one prefix in too many variants, such as user names.
+//! the parts that follow one prefix in too many variants, such as user names, except for a start
+//! that many of them have in common.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +10,16 @@ use std::collections::BTreeMap;
 const VARIANTS_MAX: usize = 64;
 /// A variant keeps its name if it has at least this share of its prefix's bytes.
 const NAMED_SHARE_MIN: f64 = 0.02;
+/// Variants that share this many leading characters are candidates for a pattern such as `sess_*`.
+const STEM_CHARS: usize = 4;
 /// The variants are merged after this many keys, which bounds the memory.
 const MERGE_INTERVAL: u64 = 50_000;
 /// The rest of a key with more parts becomes one `*`.
 const PARTS_MAX: usize = 8;
 const PART_BYTES_MAX: usize = 80;
-const DELIMITERS: &[u8] = b":/|#";
+const DELIMITERS: &[u8] = b":|#";
 /// These separate the words inside a part, as in `celery-task-meta-1234`.
-const WORD_DELIMITERS: [char; 7] = ['-', '_', '.', '@', '=', '{', '}'];
+const WORD_DELIMITERS: [char; 8] = ['/', '-', '_', '.', '@', '=', '{', '}'];
 
 /// The sums for a group of keys. They are estimates if the keys are sampled.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -81,14 +84,51 @@ impl Prefix {
     fn merge_variants(&mut self) {
         self.has_values |= self.children.len() > VARIANTS_MAX;
         if self.has_values {
+            let bytes_min = NAMED_SHARE_MIN * self.total_bytes;
+            let mut by_stem: BTreeMap<String, Vec<(String, Prefix)>> = BTreeMap::new();
             for (part, child) in std::mem::take(&mut self.children) {
-                let is_named = child.total_bytes >= NAMED_SHARE_MIN * self.total_bytes;
-                let part = if is_named { part } else { wildcard_for(&part) };
-                self.children.entry(part).or_default().absorb(child);
+                if child.total_bytes >= bytes_min && !part.contains('*') {
+                    self.children.insert(part, child);
+                } else {
+                    by_stem
+                        .entry(part.chars().take(STEM_CHARS).collect())
+                        .or_default()
+                        .push((part, child));
+                }
+            }
+            for variants in by_stem.into_values() {
+                self.merge_stem(variants, bytes_min);
             }
         }
         for child in self.children.values_mut() {
             child.merge_variants();
+        }
+    }
+
+    /// Adds children that start with the same characters. `variants` is sorted.
+    fn merge_stem(&mut self, variants: Vec<(String, Prefix)>, bytes_min: f64) {
+        let (large, small): (Vec<_>, Vec<_>) =
+            variants.into_iter().partition(|(_, it)| it.total_bytes >= bytes_min);
+        let small_bytes: f64 = small.iter().map(|(_, child)| child.total_bytes).sum();
+        let start = match (small.first(), small.last()) {
+            (Some((first, _)), Some((last, _))) if small_bytes >= bytes_min => {
+                common_start(first, last)
+            }
+            _ => String::new(),
+        };
+        for (part, child) in large {
+            self.children.entry(part).or_default().absorb(child);
+        }
+        for (part, child) in small {
+            // A variant of a large pattern belongs to it, however few there are.
+            let is_covered = |pattern: &&String| {
+                pattern.split_once('*').is_some_and(|(start, end)| {
+                    !start.is_empty() && part.starts_with(start) && end == split_delimiter(&part).1
+                })
+            };
+            let covering = self.children.keys().rfind(is_covered).cloned();
+            let pattern = covering.unwrap_or_else(|| format!("{start}{}", wildcard_for(&part)));
+            self.children.entry(pattern).or_default().absorb(child);
         }
     }
 
@@ -111,7 +151,7 @@ impl Prefix {
     }
 }
 
-/// Returns the parts of a key in printable ASCII, each with its trailing delimiter.
+/// Returns the parts of a key, each printable and with its trailing delimiter.
 fn split(key: &[u8]) -> Vec<String> {
     let mut parts = Vec::new();
     for part in key.split_inclusive(|byte| DELIMITERS.contains(byte)) {
@@ -122,9 +162,30 @@ fn split(key: &[u8]) -> Vec<String> {
             break;
         };
         let pattern = if text.len() > PART_BYTES_MAX { wildcard_for(text) } else { hide_ids(text) };
-        parts.push(pattern.as_bytes().escape_ascii().to_string());
+        parts.push(printable(pattern.as_bytes()));
     }
     parts
+}
+
+fn common_start(a: &str, b: &str) -> String {
+    let common =
+        split_delimiter(a).0.chars().zip(b.chars()).take_while(|(a, b)| a == b && *a != '*');
+    common.map(|(c, _)| c).collect()
+}
+
+/// Escapes all bytes except printable ASCII, letters and digits, because key names are untrusted.
+pub(super) fn printable(name: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in name.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c.is_alphanumeric() {
+                true => text.push(c),
+                false => text += &c.to_string().as_bytes().escape_ascii().to_string(),
+            }
+        }
+        text += &chunk.invalid().escape_ascii().to_string();
+    }
+    text
 }
 
 fn wildcard_for(part: &str) -> String {
@@ -155,17 +216,20 @@ fn hide_ids(part: &str) -> String {
     }
 }
 
-/// Accepts numbers, hexadecimal strings and random tokens, but not words such as `v2` or `oauth2`.
+/// Accepts numbers and hexadecimal strings, but not words such as `v2` or `user1234`.
 fn is_id(word: &str) -> bool {
     let digit_count = word.bytes().filter(u8::is_ascii_digit).count();
     let is_hex = word.bytes().all(|byte| byte.is_ascii_hexdigit());
     (digit_count > 0 && digit_count == word.len())
         || (is_hex && word.len() >= 8)
-        || digit_count >= 4
+        || (digit_count >= 4 && word.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng, SeedableRng};
+
     use super::*;
 
     #[test]
@@ -176,14 +240,36 @@ mod tests {
             (b"bull:mail:wait", "bull:mail:wait"),
             (b"celery-task-meta-deadbeef-aaaa-4bbb-8ccc-0123456789ab", "celery-task-meta-*"),
             (b"cache:v2:oauth2:9f86d081884c7d65", "cache:v2:oauth2:*"),
-            (b"stat:2027-01-04T10/user_{42}", "stat:*/user_{*}"),
+            (b"stat:2027-01-04T10:user_{42}", "stat:*:user_{*}"),
             (b"raw:\x00\xff:\x01", "raw:*"),
-            ("caf\u{e9}\u{202e}:1".as_bytes(), "caf\\xc3\\xa9\\xe2\\x80\\xae:*"),
+            ("caf\u{e9}\u{202e}:1".as_bytes(), "caf\u{e9}\\xe2\\x80\\xae:*"),
             (b"a:b:c:d:e:f:g:h:i:j", "a:b:c:d:e:f:g:h:*"),
             (b"", ""),
         ] {
             assert_eq!(split(key).concat(), pattern);
         }
+    }
+
+    #[test]
+    fn random_tokens_are_grouped_by_their_common_start() {
+        const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+        let mut random = SmallRng::seed_from_u64(1);
+        let mut patterns = Patterns::default();
+        for number in 0..20_000 {
+            let token =
+                String::from_iter((0..24).map(|_| char::from(BASE64[random.random_range(0..64)])));
+            for key in [
+                format!("sess_{token}"),
+                format!("PHPSESSID{token}"),
+                format!("user{number}"),
+                format!("t:{token}"),
+            ] {
+                patterns.add(key.as_bytes(), Sums { keys: 1.0, bytes: 1.0, keys_without_ttl: 0.0 });
+            }
+        }
+        let groups = patterns.into_groups().into_iter().map(|(pattern, sums)| (pattern, sums.keys));
+        let expected = ["PHPSESSID*", "sess_*", "t:*", "user*"].map(|it| (it.to_owned(), 20_000.0));
+        assert_eq!(Vec::from_iter(groups), expected);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::patterns::{Patterns, Sums};
+use super::patterns::{Patterns, Sums, printable};
 
 /// Maximum standard error of a sample's total, as a fraction of that total. It also bounds the
 /// error of each pattern's share.
@@ -58,7 +58,7 @@ pub(super) struct Row {
 #[derive(Serialize)]
 pub(super) struct LargeKey {
     pub(super) db: u32,
-    /// The name in printable ASCII, with escapes such as `\x00`.
+    /// The name with escapes such as `\x00` for the bytes that are not printable.
     pub(super) key: String,
     #[serde(rename = "type")]
     pub(super) kind: String,
@@ -68,7 +68,7 @@ pub(super) struct LargeKey {
 
 impl Key<'_> {
     fn printable_name(&self) -> String {
-        self.name[..self.name.len().min(NAME_BYTES_MAX)].escape_ascii().to_string()
+        printable(&self.name[..self.name.len().min(NAME_BYTES_MAX)])
     }
 }
 
