@@ -7,7 +7,7 @@
 //! - [`health`]: evaluates cluster health.
 //! - [`overview`]: the data for the status page. [`timeline`], [`graphs`]: the last hour of
 //!   history.
-//! - [`monitor`]: runs Prometheus and Grafana on the operator's machine.
+//! - [`monitor`]: generates the configuration of Prometheus, Alertmanager and Grafana.
 //! - [`logging`]: log output for our binaries. [`date`]: formats dates.
 
 pub mod date;
