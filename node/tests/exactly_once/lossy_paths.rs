@@ -38,8 +38,10 @@ pub(crate) fn all_kinds_of_clients_leave_a_lossy_path_to_the_leader() {
 pub(crate) fn client_stays_at_the_leader_if_all_paths_lose_packets() {
     let mut rig = Rig::new();
     assert_eq!(rig.ask("WATCH n"), "+OK");
+    let id = rig.ask("CLIENT ID");
     lose_heartbeats(&mut rig, &[0, 1, 2], 5);
     assert_eq!(rig.upstream_nodes(), [rig.leader]);
+    assert_eq!(rig.ask("CLIENT ID"), id, "the client has left the leader and come back");
 }
 
 #[test]
