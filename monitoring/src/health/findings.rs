@@ -305,8 +305,8 @@ pub(super) fn check_memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) ->
     };
     Some(Problem::new(severity, format!("{what} ({} of data, limit {})", size(bytes), size(limit))).advise(message!(
             Command::from(Verb::DebugMemory),
-            " shows which keys use the memory. Delete some, or raise `store_bytes_max`. If the reported \
-             limit is below that setting, the host needs more free memory"
+            " shows which keys use the memory. Delete some, or raise `store_bytes_max` and apply \
+             it with `up -n {name}`. If the reported limit is below that setting, the host needs more free memory"
         )))
 }
 

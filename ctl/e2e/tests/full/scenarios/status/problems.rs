@@ -111,7 +111,9 @@ fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
         cluster.write_until_rejected(bytes);
     }
     let output = cluster.degraded("writes are rejected: n2 has no memory for more data");
-    output.prints("raise `store_bytes_max`").prints(" up -n n2`");
+    let output = output.prints("raise `store_bytes_max`").prints("`up -n n2`");
+    assert_eq!(output.suggested(), ["debug memory"]);
+    cluster.ctl(&["debug", "memory"]).expect(0);
     fs::write(&settings, without_limit).unwrap();
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
     // n2 has had several planned restarts, and `status` must not mention them.
