@@ -322,6 +322,12 @@ impl Site {
         self.ctl(inventory, &["status", "-o", "json"]).json()
     }
 
+    /// Returns the `/status` response of the node on `host`.
+    pub(crate) fn node_status(&self, host: &str) -> serde_json::Value {
+        let get = "/opt/paxos/paxos-host node get /status";
+        serde_json::from_str(&self.lab.output(host, get).unwrap()).unwrap()
+    }
+
     /// Waits until `paxosctl status` exits with `code` and its output contains all `words`.
     #[track_caller]
     pub(crate) fn until_status_shows(&self, inventory: &Path, code: i32, words: &[&str]) {

@@ -36,15 +36,10 @@ fn attacker_on_a_host_cannot_compromise_the_operators_machine() {
     site.ctl(inventory, &["up", "--dry-run"]).expect(3).prints("exceeds 256 KiB");
 }
 
-fn node_status(site: &Site, host: &str) -> serde_json::Value {
-    let get = "/opt/paxos/paxos-host node get /status";
-    serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
-}
-
 /// Returns a forged `/status` response in which `host` is the leader of a newer configuration that
 /// has removed the member `removed_id`.
 fn forged_removal_status(site: &Site, host: &str, removed_id: u32) -> serde_json::Value {
-    let mut page = node_status(site, host);
+    let mut page = site.node_status(host);
     page["role"] = "leader".into();
     page["ballot"]["configuration"] = 99.into();
     page["configuration"]["number"] = 99.into();
@@ -102,7 +97,7 @@ fn host_cannot_suppress_a_warning_about_another_host() {
     });
     output.prints("the node binary on n1 was modified");
 
-    let mut page = node_status(&site, "n2");
+    let mut page = site.node_status("n2");
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     // Copying the modified binary under its own digest does not make it an installed release.
@@ -159,7 +154,7 @@ fn host_cannot_fake_its_own_removal() {
     let Some(site) = Site::new("stays", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let (honest, page) = (node_status(&site, "n3"), forged_removal_status(&site, "n3", 3));
+    let (honest, page) = (site.node_status("n3"), forged_removal_status(&site, "n3", 3));
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     pose_as_node(&site, "n3", &page);
     // Hide n3's data, so that the plan omits the step in which a quorum must confirm the removal.

@@ -404,6 +404,14 @@ fn follow_the_advice_for_a_lost_host(purpose: &str, is_deleted: bool) {
     let ctl = |line: &str| cluster.ctl(&Vec::from_iter(line.split(' ')));
     ctl("member lead n1").expect(0);
     cluster.site.lab.power_off("n3").unwrap();
+    // A host that loses power closes no connections, and it counts as alive until they time out.
+    for survivor in ["n1", "n2"] {
+        eventually("the survivors notice the loss of n3", || {
+            let status = cluster.site.node_status(survivor);
+            let mut peers = status["peers"].as_array()?.iter();
+            peers.any(|peer| peer["id"] == 3 && peer["connected"] == false).then_some(())
+        });
+    }
     let (known_hosts, n4) = (cluster.site.lab.known_hosts(), cluster.site.address("n4"));
     let keys = fs::read_to_string(&known_hosts).unwrap();
     let keys = keys.split_inclusive('\n').filter(|line| !line.contains(&n4));
