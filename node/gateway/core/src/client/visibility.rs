@@ -94,7 +94,7 @@ impl Client {
         {
             return true;
         }
-        // The previous node would take that connection for another client.
+        // Otherwise the previous node would count or kill the caller as if it were another client.
         self.close_previous(shared);
         let (Some(upstream), Some(command)) = (&self.upstream, self.requests.get(0)) else {
             return true;
