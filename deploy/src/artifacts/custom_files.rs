@@ -61,7 +61,7 @@ pub(crate) fn read(monitor: &Monitor, installed: &Manifest) -> Result<Wanted> {
     Ok(unavailable.map_or(Wanted::Known(files), Wanted::Unknown))
 }
 
-fn file_name(path: &Path) -> String {
+pub(crate) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 

@@ -40,7 +40,7 @@ pub(crate) async fn check(member: &Member, files: &[LocalFile]) -> Result<Custom
             CustomFileKind::Dashboard => continue,
         };
         if let Some(output) = find_errors(member, check, file.text.clone()).await? {
-            let name = file.path.file_name().unwrap_or_default().to_string_lossy();
+            let name = custom_files::file_name(&file.path);
             return Err(
                 file.error(format!("promtool: {}", output.replace(RunPromtool::PATH, &name)))
             );
