@@ -4,6 +4,7 @@
 
 mod applied;
 mod dialog;
+mod encryption;
 mod lock_wait;
 
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use deploy::remote::audit;
 use deploy::remote::fleet::{Fleet, in_parallel};
 use deploy::remote::lock::{self, Holder};
 use deploy::{execute, role};
-use hosts::{Host, Inventory, Role};
+use hosts::{Certificates, Host, Inventory, Role};
 use serde_json::json;
 
 pub use self::applied::Applied;
@@ -148,9 +149,12 @@ pub async fn apply<'a>(
     if !request.is_dry_run && !request.selected_nodes().is_empty() {
         change.record_node_changes(context);
     }
-    let inventory = inventory_for_services(request, nodes).await;
+    let inventory = inventory_for_services(context, request, nodes).await;
     driver.request.desired.inventory = &inventory;
     driver.run_stage(Stage::Services, &mut applied).await?;
+    if request.operation.sends_members() {
+        driver.finish_encryption(request, &mut applied).await?;
+    }
     if request.operation.may_start_hosts() && !applied.has_failed_on(inventory.monitor_host()) {
         expire_silences(context, &inventory).await;
     }
@@ -183,10 +187,18 @@ async fn ensure_new_monitor_is_reachable(inventory: &Inventory) -> Result<()> {
     })
 }
 
-/// Returns the inventory used to configure services. Hosts that are not in the cluster's current
-/// member list are omitted, unless that would leave no hosts.
-async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Inventory {
+/// Returns the inventory used to configure services, with the CA that the nodes use. Hosts that are
+/// not in the cluster's current member list are omitted, unless that would leave no hosts.
+async fn inventory_for_services(
+    context: &Context,
+    request: &Request<'_>,
+    nodes: &Fleet,
+) -> Inventory {
     let mut inventory = request.desired.inventory.clone();
+    if request.operation.sends_members() {
+        // The nodes' stage has already reported the hosts that cannot be read.
+        cluster::ca_file::read_from_hosts(context, &mut inventory, nodes).await;
+    }
     if request.operation.sends_members()
         && !request.groups(Stage::Services).is_empty()
         && let Some(members) = cluster_state::read(nodes).await.configuration()
@@ -195,8 +207,11 @@ async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Invento
         inventory.hosts.retain(|host| members.member(host.id).is_some());
     }
     // In a dry run, the initial CA may not have been created yet.
-    inventory.tls.take_if(|tls| {
-        request.is_dry_run && tls.certificates.authority().is_some_and(|(ca, _)| !ca.exists())
+    inventory.tls.take_if(|tls| match &tls.certificates {
+        Certificates::Automatic { ca, from_hosts: None } | Certificates::Issued { ca, .. } => {
+            request.is_dry_run && !ca.exists()
+        }
+        _ => false,
     });
     inventory
 }

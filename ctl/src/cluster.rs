@@ -1,6 +1,7 @@
 //! The cluster that a command operates on: finding it, selecting its hosts, and connecting to them.
 
 pub mod auth;
+pub mod ca_file;
 mod connection;
 pub mod created;
 pub mod discovery;

@@ -2,6 +2,7 @@
 //! ([`cluster_state`]). [`preflight`] checks whether the hosts can run a cluster.
 
 pub mod alerts;
+pub mod automatic_ca;
 pub mod certificate_findings;
 pub mod cluster_state;
 pub mod crashes;

@@ -140,6 +140,7 @@ impl Run<'_> {
             // The previous files are already on the host, and the start or restart selects them.
             Step::Deploy { activation: Activation::Rollback, .. } => Box::pin(async { Ok(()) }),
             Step::WriteAlertSecrets => Box::pin(self.on_each(hosts, service::write_alert_secrets)),
+            Step::WriteCa | Step::RemoveCa => Box::pin(self.on_each(hosts, install::write_ca)),
             Step::WriteAccess { reloads } => {
                 Box::pin(self.on_each(hosts, async |_, member, plan| {
                     install::write_access(member, plan, *reloads).await

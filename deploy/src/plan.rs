@@ -12,6 +12,7 @@ mod backups;
 pub mod cluster_settings;
 mod draining;
 mod drift;
+mod encryption;
 pub mod guard;
 mod installed;
 mod local_builds;
@@ -44,6 +45,7 @@ use hosts::{Host, Inventory, Role};
 use paxos_host::protocol::{Boot, Deployment, UnconfirmedDeployment};
 use serde::Serialize;
 
+use crate::artifacts::certificates::AutomaticCa;
 use crate::artifacts::release::Release;
 use crate::discovery::facts::{AllFacts, Data, Facts};
 use crate::discovery::history::History;
@@ -97,6 +99,10 @@ pub struct Plan {
     /// enables it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unfinished_store_version: Option<u32>,
+    /// True if the nodes have certificates after this plan, but serve plaintext until
+    /// [`Operation::RequireTls`].
+    #[serde(skip)]
+    pub keeps_plaintext: bool,
     /// Changes made by other operators that this plan undoes, oldest first. See
     /// [`Plan::find_undone`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -173,6 +179,9 @@ pub struct HostPlan {
     /// and the monitor.
     #[serde(skip)]
     pub node_toml: String,
+    /// The cluster's automatic CA, which [`Step::WriteCa`] writes.
+    #[serde(skip)]
+    pub ca: Option<AutomaticCa>,
     /// For a monitor whose receivers change in [`Step::ChangeReceivers`]: its `access.toml` until then.
     #[serde(skip)]
     pub interim_access: Option<String>,
@@ -233,6 +242,7 @@ pub fn stop(
         }
         let has_anything_to_wipe = host_facts.data != Data::Blank
             || !host_facts.files.is_empty()
+            || host_facts.ca.is_some()
             || host_facts.has_orphaned_boot_entry
             || !host_facts.old_data.is_empty()
             || host_facts.backup.as_deref().is_some_and(layout::is_restore_file);
@@ -295,6 +305,7 @@ impl Plan {
             has_services: !inventory.services.is_empty(),
             notes: drift::warnings(inventory, facts),
             unfinished_store_version: None,
+            keeps_plaintext: false,
             undone: Vec::new(),
             risks: BTreeSet::new(),
             input_digests: BTreeMap::new(),

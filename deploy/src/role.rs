@@ -16,7 +16,7 @@ use std::time::Duration;
 use api::service::Status;
 use hosts::{Host, Inventory, Role};
 
-use crate::artifacts::{certificates, render};
+use crate::artifacts::render;
 use crate::error::Result;
 
 /// The health check timeout for gateways. It is shorter than for nodes, because gateways load no
@@ -24,18 +24,18 @@ use crate::error::Result;
 const GATEWAY_HEALTH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns a host's settings file and `access.toml` as one string. Only a node has a
-/// `cluster_uuid`.
+/// `cluster_uuid` and `tls` settings.
 pub fn settings_toml(
     inventory: &Inventory,
     host: &Host,
-    installed_tls: Option<&config::ClientTls>,
+    tls: Option<&config::ClientTls>,
     cluster_uuid: Option<&str>,
 ) -> Result<String> {
     match host.role() {
         Role::Node => {
             let uuid = cluster_uuid.expect("each node belongs to a cluster");
-            Ok(render::node_toml(inventory, host, uuid)?
-                + &certificates::table(inventory, host, installed_tls)?)
+            let table = tls.map(config::ClientTls::to_toml).unwrap_or_default();
+            Ok(render::node_toml(inventory, host, uuid)? + &table)
         }
         Role::Gateway | Role::Monitor => settings::settings_toml(inventory, host),
     }

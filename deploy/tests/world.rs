@@ -101,7 +101,8 @@ pub(crate) struct World {
 impl World {
     /// Returns three hosts on which nothing is installed.
     pub(crate) fn new() -> World {
-        let mut text = "schema = 1\n[cluster]\nname = \"demo\"\n".to_owned();
+        let mut text =
+            "schema = 1\n[cluster]\nname = \"demo\"\n[security]\ntls = false\n".to_owned();
         for id in 1..=3 {
             text += &format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"10.0.0.1{id}\"\n");
         }

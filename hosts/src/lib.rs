@@ -41,15 +41,21 @@ pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
     let path = path.as_ref();
     let current_dir = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
     let (read, origin, directory) = if path == Path::new("-") {
-        (std::io::read_to_string(std::io::stdin()), "stdin".to_owned(), current_dir)
+        (std::io::read_to_string(std::io::stdin()), "stdin".to_owned(), current_dir.clone())
     } else {
         let directory = current_dir.join(path.parent().unwrap_or(&current_dir));
         (std::fs::read_to_string(path), path.display().to_string(), directory)
     };
-    match read {
-        Ok(text) => parse(&text, &origin, &directory),
-        Err(error) => Err(read_error(&origin, &error)),
+    let text = read.map_err(|error| read_error(&origin, &error))?;
+    let mut inventory = parse(&text, &origin, &directory)?;
+    // Name the file after the inventory if possible. Two inventories in one directory can have the
+    // same cluster name, as in a restore drill.
+    if let Some(Tls { certificates: Certificates::Automatic { ca, .. }, .. }) = &mut inventory.tls
+        && path.is_file()
+    {
+        *ca = current_dir.join(path).with_extension("ca.pem");
     }
+    Ok(inventory)
 }
 
 /// Parses the operator's inventory. `origin` identifies it in messages. Relative paths are resolved

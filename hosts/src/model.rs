@@ -25,7 +25,8 @@ pub struct Inventory {
     pub default_monitor: Host,
     pub guard: Guard,
     pub security: Security,
-    /// `None` if the client ports do not use TLS.
+    /// `None` if the client ports do not use TLS: with `tls = false`, and by default if no other
+    /// machine can reach them.
     pub tls: Option<Tls>,
     pub monitoring: Monitoring,
     /// `None` if scheduled backups are not configured.
@@ -297,6 +298,7 @@ impl Inventory {
             files.extend(ssh.identity_file.iter().chain([&ssh.known_hosts]));
         }
         match self.tls.as_ref().map(|tls| &tls.certificates) {
+            Some(Certificates::Automatic { ca, .. }) => files.push(ca),
             Some(Certificates::Issued { ca, ca_key }) => files.extend([ca, ca_key]),
             Some(Certificates::Files { ca, certificate, key }) => {
                 files.extend(ca.iter().chain([certificate, key]));
@@ -319,6 +321,14 @@ impl Inventory {
             exceptions
                 .push("clients = \"open\": anyone who can reach a client port can read and write");
         }
+        match &self.tls {
+            _ if self.is_loopback_only() => {}
+            None => exceptions.push("tls = false: passwords and data are sent without encryption"),
+            Some(Tls { allow_plain: true, .. }) => {
+                exceptions.push("allow_plain = true: clients may connect without encryption");
+            }
+            Some(_) => {}
+        }
         if self.security.peers == PeerSecurity::Plain {
             exceptions.push(
                 "peers = \"plain\": nodes communicate without encryption, and identify each other \
@@ -339,6 +349,19 @@ impl Inventory {
             exceptions.push("`listen` of the monitor: Prometheus and Grafana require no password");
         }
         exceptions
+    }
+
+    /// Returns whether the nodes can be reached only from their own machine.
+    pub(crate) fn is_loopback_only(&self) -> bool {
+        self.hosts.iter().all(|host| host.is_loopback() && host.listen.is_loopback())
+    }
+
+    /// Returns the file for the certificate of the automatic CA, if the cluster uses that CA.
+    pub fn automatic_ca_file(&self) -> Option<&Path> {
+        match &self.tls.as_ref()?.certificates {
+            Certificates::Automatic { ca, .. } => Some(ca),
+            Certificates::Issued { .. } | Certificates::Files { .. } => None,
+        }
     }
 
     pub fn requires_auth(&self) -> bool {

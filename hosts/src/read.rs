@@ -15,6 +15,7 @@ use crate::model::{
     Alerts, Binary, Cluster, ConfigChoice, CustomFileKind, Guard, Host, Inventory, Limits, Monitor,
     Monitoring, RoleSettings, Ssh, Supervisor, default_listen_address, resolve_local_path,
 };
+use crate::tls::Tls;
 use crate::{alerts, backup, tls, validate};
 
 /// An inventory that has been parsed but not yet validated, with the positions of its values.
@@ -86,11 +87,12 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
         let max_lag_slots = table.integer("max_lag_slots", 0..=i64::MAX.into());
         set(&mut inventory.guard.max_lag_slots, max_lag_slots);
     });
-    root.table("security", |table| {
+    let automatic = Tls::automatic(directory.join(format!("{}.ca.pem", inventory.cluster.name)));
+    inventory.tls = Some(automatic.clone());
+    let has_tls_key = root.table("security", |table| {
         inventory.security = config::Security::read(table);
-        let read_tls =
-            |table: &Section<'_>| tls::read(table, |text| resolve_local_path(text, directory));
-        inventory.tls = table.table("tls", read_tls).flatten();
+        inventory.tls = tls::read(table, automatic, |text| resolve_local_path(text, directory));
+        table.get("tls").is_some()
     });
     inventory.default_monitor = Host {
         name: "monitor".to_owned(),
@@ -131,6 +133,9 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     let is_incomplete = hosts.iter().any(Option::is_none);
     let (hosts, mut tables): (_, Vec<_>) = hosts.into_iter().flatten().unzip();
     inventory.hosts = hosts;
+    if has_tls_key != Some(true) && inventory.is_loopback_only() {
+        inventory.tls = None;
+    }
 
     inventory.default_gateway = Host {
         client_port: 6_379,

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use certificate::{Chain, Key};
 use config::NodeConfig;
 use rustls::ServerConfig;
-use rustls::crypto::ring::{default_provider, kx_group};
+use rustls::crypto::ring::{Ticketer, default_provider, kx_group};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 
@@ -37,8 +37,10 @@ impl ClientTls {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified_key)));
-        // Disable session resumption: Redis clients use long-lived connections, and unauthenticated
-        // clients could fill the cache.
+        // A gateway resumes a TLS 1.2 session for each of its clients (see
+        // `certificate::gateway_config`). Tickets keep that state on the client, whereas
+        // unauthenticated clients could fill a cache.
+        server.ticketer = Ticketer::new()?;
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let (allows_plain, expires_ms) = (settings.allow_plain, chain.expires_ms());

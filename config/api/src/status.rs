@@ -494,6 +494,12 @@ impl NodeStatus {
     pub const OPEN_CLIENTS: &str = "clients=open";
     /// An entry of [`NodeStatus::insecure`]: peer traffic is not encrypted.
     pub const PLAIN_PEERS: &str = "peers=plain";
+    /// An entry of [`NodeStatus::insecure`]: clients on other machines may connect without TLS.
+    pub const PLAIN_CLIENTS: &str = "clients=plain";
+
+    pub fn serves_plaintext(&self) -> bool {
+        self.insecure.iter().any(|word| word == Self::PLAIN_CLIENTS)
+    }
 
     /// Returns whether unauthenticated clients have full permissions on this node.
     pub fn is_open(&self) -> bool {

@@ -16,7 +16,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore};
 
 pub use errors::{explain, explain_io, is_marked_as_ca};
-pub use trust::{client_config, roots};
+pub use trust::{client_config, gateway_config, roots};
 
 /// Why a certificate or key is unusable. The error messages never quote the input, because it may
 /// contain a private key.

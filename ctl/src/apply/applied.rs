@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::format::summarize_names;
 use api::messages::{Command, Verb, message};
 use deploy::plan::{Group, Plan, Request, RiskKind};
-use hosts::Host;
+use hosts::{Host, Inventory};
 use serde_json::{Value, json};
 
 use super::GroupPlan;
@@ -86,6 +86,11 @@ impl<'a> Applied<'a> {
     pub(super) fn has_failed_on(&self, service: Option<&Host>) -> bool {
         let name = service.map(|host| host.name.as_str());
         self.failed_services.iter().any(|error| error.host.as_deref() == name)
+    }
+
+    pub(super) fn has_reached_nodes_and_gateways(&self, inventory: &Inventory) -> bool {
+        self.skipped_nodes.is_empty()
+            && !inventory.gateways().any(|it| self.has_failed_on(Some(it)))
     }
 
     /// Returns whether the operation left no service unfinished.

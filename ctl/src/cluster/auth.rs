@@ -6,7 +6,7 @@ use api::format::sanitize_text;
 use deploy::artifacts::certificates::{Trust, explain_io};
 use deploy::remote::route::{Port, Routes};
 use deploy::remote::ssh::{quote, quote_path};
-use hosts::{Host, Inventory};
+use hosts::{Certificates, Host, Inventory};
 use redis_client::{ConnectionError, Target, Tls};
 
 use crate::error::{Error, Kind, Result};
@@ -69,11 +69,15 @@ impl AuthOptions {
     }
 }
 
-/// Returns the TLS settings for the client ports, or `None` if the inventory does not enable TLS.
+/// Returns the TLS settings for the client ports, or `None` if they do not use TLS.
 /// Commands never fall back to plaintext, which could expose the password to an attacker.
 fn tls_config(inventory: &Inventory) -> Result<Option<Tls>> {
-    let Some(tls) = &inventory.tls else { return Ok(None) };
-    Ok(Some(Trust::of(tls.certificates.ca())?.client_config()))
+    let trust = match inventory.tls.as_ref().map(|tls| &tls.certificates) {
+        None => return Ok(None),
+        Some(Certificates::Automatic { from_hosts: Some(ca), .. }) => Trust::of_pem(ca),
+        Some(certificates) => Trust::of(certificates.ca())?,
+    };
+    Ok(Some(trust.client_config()))
 }
 
 /// Returns a hint that explains how to connect applications to the cluster through a gateway.
@@ -93,9 +97,9 @@ pub fn gateway_hint(inventory: &Inventory) -> String {
         command += &format!(" {}", quote(&host.client_endpoint()));
     }
     if let Some(tls) = &inventory.tls {
-        command += " --tls";
-        if let Some(ca) = tls.certificates.ca() {
-            command += &format!(" --ca {}", quote_path(ca));
+        match tls.certificates.ca() {
+            Some(ca) => command += &format!(" --ca {}", quote_path(ca)),
+            None => command += " --tls",
         }
     }
     format!("run `{command}` alongside your applications, and connect them to 127.0.0.1:6379")

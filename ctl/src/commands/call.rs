@@ -23,7 +23,7 @@ use crate::job::Context;
 /// The password is read from an environment variable or from stdin. It cannot be passed as an
 /// argument, because other users on this machine can see the arguments of every process.
 ///
-/// If the inventory sets `tls`, the connection is encrypted.
+/// The connection is encrypted, unless the cluster is on loopback or has `tls = false`.
 ///
 /// Replies are limited to 16 MiB and one million elements.
 #[derive(Debug, clap::Args)]
@@ -62,7 +62,8 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn load(login: &AuthOptions, context: &Context) -> Result<Cluster> {
-        let (inventory, _) = discovery::load(context, cluster::load_inventory_quietly)?;
+        let (mut inventory, _) = discovery::load(context, cluster::load_inventory_quietly)?;
+        cluster::ca_file::ensure_known(context, &mut inventory).await?;
         let target =
             login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_TIMEOUT).await?;
         if target.credentials.is_some() && context.global.source == Source::Run {
@@ -138,7 +139,14 @@ impl Cluster {
         error = error
             .hint("the command was not executed; `paxosctl status` shows the state of each node");
         if has_tls_failed {
-            return Err(error.and_hint(TLS_HINT));
+            return Err(error.and_hint(match inventory.automatic_ca_file() {
+                Some(path) => format!(
+                    "if the cluster has a new CA, delete {} and run the command again: it reads \
+                     the current one over ssh",
+                    path.display()
+                ),
+                None => TLS_HINT.to_owned(),
+            }));
         }
         Err(if has_connected { error } else { diagnose_blocked_ports(error, target).await })
     }

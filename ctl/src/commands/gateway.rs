@@ -43,7 +43,8 @@ pub struct Args {
     /// Connect to the nodes over TLS, trusting this machine's CA certificates.
     #[arg(long)]
     tls: bool,
-    /// Connect to the nodes over TLS, trusting only the CAs in this PEM file.
+    /// Connect to the nodes over TLS, trusting only the CAs in this PEM file. By default, a cluster
+    /// needs this: `paxosctl up` saves the file next to the inventory, as NAME.ca.pem.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// How long a client may wait while no node is available, before the gateway closes its
@@ -85,7 +86,7 @@ fn parse_memory_limit(text: &str) -> Result<usize, &'static str> {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
     let tls =
-        if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
+        if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.gateway_config()) } else { None };
     // With `-vv`, logging is already initialized.
     let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options = Options {

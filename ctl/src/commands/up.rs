@@ -66,8 +66,9 @@ pub struct Args {
     /// and its other settings, and stopped nodes stay down.
     #[arg(long, conflicts_with_all = ["plan", "out", "new_ca"])]
     no_restart: bool,
-    /// Only create a new CA for TLS, in the two new files that `tls.ca` and `tls.ca_key` specify in
-    /// the inventory. No host is changed. Use this if the CA key was lost or stolen.
+    /// Only create a new CA for TLS: on the hosts, or in the two new files that `tls.ca` and
+    /// `tls.ca_key` specify in the inventory. The next `up` installs its certificates. Use this if
+    /// the CA key was lost or stolen, or if a host was compromised.
     #[arg(long, conflicts_with_all = ["plan", "out"])]
     new_ca: bool,
     /// Only finalize an upgrade: enable the new behavior of the release that all nodes are running.
@@ -94,7 +95,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     let inventory = cluster::load_inventory(context)?;
     let differs = if args.new_ca {
-        authority::create(context, &inventory)?;
+        authority::create(context, &inventory, &args.options.lock).await?;
         false
     } else if args.finish {
         finish::run(context, &inventory, &args.options.lock).await?.differs()

@@ -223,10 +223,11 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
 }
 
 /// Removes a stopped node's agent and boot entry, so that nothing restarts it. Also removes its
-/// backup and alert settings.
+/// backup and alert settings, and the CA.
 pub(crate) fn uninstall(site: &Site) -> Result<()> {
     supervisor::keep_stopped(site)?;
     boot::disable(site, None)?;
+    site.deploy.remove(layout::CA)?;
     site.deploy.remove(layout::BACKUP_JOB)?;
     site.deploy.remove(layout::BACKUP_ENVIRONMENT)?;
     site.deploy.remove(layout::ALERT_SECRETS)?;

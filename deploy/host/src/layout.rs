@@ -10,6 +10,7 @@
 //!   watchers/NAME/NAME.json     setup from the inventory, and the unit generated from it
 //!   watchers/trial              the record of the last unconfirmed agent deployment
 //!   access.toml                 the reloadable settings; a rollback never reverts them
+//!   ca.key                      the automatic CA with its key, on a node's host; the node never reads it
 //!   backup.json                 when and how the host sends backups
 //!   backup-environment.json     the secret variables of the backup command
 //!   alert-secrets.json          the secret variables of a monitor's receivers
@@ -31,6 +32,7 @@ pub const AGENTS: &str = "watchers";
 pub const UNCONFIRMED_AGENT: &str = "watchers/trial";
 pub const STATE: &str = "state.json";
 pub const ACCESS: &str = config::ACCESS_FILE;
+pub const CA: &str = "ca.key";
 pub const BACKUP_JOB: &str = "backup.json";
 pub const BACKUP_ENVIRONMENT: &str = "backup-environment.json";
 pub const ALERT_SECRETS: &str = "alert-secrets.json";

@@ -58,6 +58,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         releases: intact_releases(site)?,
         current: current.cloned(),
         access: deploy.read(layout::ACCESS)?,
+        ca: deploy.read(layout::CA)?,
         history: deploy.read(layout::HISTORY)?,
         backup_job: BackupDigests {
             settings: deploy.digest(layout::BACKUP_JOB),

@@ -6,6 +6,7 @@
 //! because its host may be compromised.
 
 mod authority;
+mod automatic;
 mod external;
 mod files;
 mod trust;
@@ -26,7 +27,8 @@ use serde::Deserialize;
 use crate::digest;
 use crate::error::{Error, Result};
 pub use authority::Authority;
-pub use certificate::explain_io;
+pub use automatic::AutomaticCa;
+pub use certificate::{explain_io, only_certificates};
 pub use config::hide_private_keys;
 pub use external::{ExternalTls, HandshakeFailure};
 pub use trust::Trust;
@@ -67,17 +69,12 @@ pub fn installed(node_toml: &str) -> Option<ClientTls> {
     toml::from_str(node_toml).ok().map(|file: File| file.tls)
 }
 
-/// Returns the last section of a host's `node.toml`: the `[tls]` table, or an empty string if TLS
-/// is disabled.
-pub fn table(inventory: &Inventory, host: &Host, installed: Option<&ClientTls>) -> Result<String> {
-    let Some(tls) = &inventory.tls else { return Ok(String::new()) };
-    Ok(choose(tls, host, installed)?.settings(tls.allow_plain).to_toml())
-}
-
-/// Returns the certificate and key that the host should have: the installed ones, or new ones.
-fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair> {
+/// Returns the certificate and key that the host should have: the installed ones, or new ones. The
+/// inventory must name certificate files or a CA key.
+pub(crate) fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair> {
     let installed = installed.and_then(|installed| Pair::parse(installed).ok());
     let chosen = match &tls.certificates {
+        Certificates::Automatic { .. } => panic!("only `AutomaticCa` issues these certificates"),
         Certificates::Issued { ca, ca_key } => keep_or_issue(ca, ca_key, tls, host, installed),
         Certificates::Files { ca, certificate, key } => {
             let (certificate, key) = (host.expand_path(certificate), host.expand_path(key));
@@ -208,8 +205,8 @@ pub(crate) fn digest_for_plan(
     node_toml: &str,
     installed_before: Option<&ClientTls>,
 ) -> String {
-    let has_own_ca =
-        inventory.tls.as_ref().is_some_and(|tls| tls.certificates.authority().is_some());
+    let is_issued = |tls: &Tls| !matches!(tls.certificates, Certificates::Files { .. });
+    let has_own_ca = inventory.tls.as_ref().is_some_and(is_issued);
     let is_new = |tls: &ClientTls| {
         installed_before
             .is_none_or(|installed_before| installed_before.certificate != tls.certificate)
@@ -232,7 +229,7 @@ pub(crate) struct CheckedCertificate {
 }
 
 /// Checks the certificate that a host will have after the next `up`, and the related files on the
-/// operator's machine.
+/// operator's machine. The inventory must name certificate files or a CA key.
 pub(crate) fn check(
     tls: &Tls,
     host: &Host,
@@ -240,6 +237,7 @@ pub(crate) fn check(
 ) -> Result<CheckedCertificate> {
     let Pair { chain, .. } = choose(tls, host, installed)?;
     let (warning_days, remedy) = match &tls.certificates {
+        Certificates::Automatic { .. } => unreachable!("`choose` rejects this"),
         Certificates::Issued { ca, ca_key } => {
             if ca_key.exists() {
                 Authority::load(ca, ca_key)?;

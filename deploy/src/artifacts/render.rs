@@ -40,8 +40,8 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     }
 }
 
-/// Returns a host's `node.toml`, except for the last table
-/// ([`crate::artifacts::certificates::table`]), which depends on the host's state.
+/// Returns a host's `node.toml`, except for the last table, `[tls]`, which depends on the host's
+/// state.
 pub fn node_toml(
     inventory: &hosts::Inventory,
     host: &hosts::Host,

@@ -8,10 +8,13 @@ use crate::artifacts::certificates::{self, CheckedCertificate};
 use crate::discovery::facts::AllFacts;
 use crate::discovery::preflight::{Finding, Outcome};
 
-/// Returns one certificate check result for each host in `facts`, or none if TLS is disabled. Reads
-/// only local files.
+/// Returns one certificate check result for each host in `facts`, or none if the inventory names
+/// no certificate files. Reads only local files.
 pub fn findings(inventory: &Inventory, facts: &AllFacts) -> Vec<Finding> {
-    let Some(tls) = &inventory.tls else { return Vec::new() };
+    let Some(tls) = inventory.tls.as_ref().filter(|_| inventory.automatic_ca_file().is_none())
+    else {
+        return Vec::new();
+    };
     let mut findings = Vec::new();
     for host in &inventory.hosts {
         let Some(host_facts) = facts.get(&host.id) else { continue };
@@ -45,11 +48,11 @@ pub(crate) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
 }
 
 /// Returns whether `up` should create the CA named in the inventory. It must not if any host
-/// already has a certificate: in that case another operator has the CA, and clients would reject
-/// certificates from a second one.
+/// already has a certificate, other than from the automatic CA: in that case another operator has
+/// the CA, and clients would reject certificates from a second one.
 pub fn needs_initial_ca(inventory: &Inventory, facts: &AllFacts) -> bool {
     let files = inventory.tls.as_ref().and_then(|tls| tls.certificates.authority());
     files.is_some_and(|(ca, ca_key)| !ca.exists() && !ca_key.exists())
         && !facts.is_empty()
-        && facts.values().all(|host_facts| host_facts.tls.is_none())
+        && facts.values().all(|host_facts| host_facts.tls.is_none() || host_facts.ca.is_some())
 }

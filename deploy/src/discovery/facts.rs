@@ -17,6 +17,7 @@ use paxos_host::protocol::{
 pub use paxos_host::protocol::{Data, Identity, Process};
 use serde::Serialize;
 
+use crate::artifacts::certificates::{self, AutomaticCa};
 use crate::discovery::cluster_state::{self, NodeReport, no_leader};
 use crate::discovery::differences::Values;
 use crate::discovery::history::History;
@@ -68,6 +69,13 @@ pub struct Facts {
     /// The `[tls]` table of `node.toml`. It is unverified and contains a private key.
     #[serde(skip)]
     pub tls: Option<config::ClientTls>,
+    /// Whether the node's settings let clients connect without TLS. `None` if they are missing or
+    /// corrupt.
+    #[serde(skip)]
+    pub serves_plaintext: Option<bool>,
+    /// The host's copy of the automatic CA. See [`super::automatic_ca`].
+    #[serde(skip)]
+    pub ca: Option<AutomaticCa>,
     #[serde(skip)]
     pub history: History,
     /// The release and settings before the last change. `None` after a rollback.
@@ -176,7 +184,10 @@ impl Facts {
         settings.clone_into(&mut self.settings);
         self.service_access = toml::from_str(access).ok().filter(|_| !access.is_empty());
         self.values = Values::parse(text);
-        self.tls = crate::artifacts::certificates::installed(text);
+        self.tls = certificates::installed(text);
+        let has_access_settings = self.values.setting("security.clients").is_some();
+        self.serves_plaintext =
+            has_access_settings.then(|| self.tls.as_ref().is_none_or(|tls| tls.allow_plain));
     }
 
     /// Returns whether the binary of the `current` release was modified or deleted after
@@ -336,6 +347,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         releases: survey.releases,
         current: survey.current,
         files: survey.digests,
+        ca: survey.ca.as_deref().and_then(AutomaticCa::parse),
         backup_job: survey.backup_job,
         alert_secrets_digest: survey.alert_secrets_digest,
         custom_files: survey.custom_files,

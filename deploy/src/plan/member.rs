@@ -21,6 +21,7 @@ use api::status::{Configuration, NodeStatus};
 use hosts::Host;
 use serde::Serialize;
 
+use super::encryption::Encryption;
 use super::preconditions::{
     OTHER_DIR_HINT, TRY_LATER_HINT, describe_unknown_files, empty_disk_hint,
     ensure_separate_machines, ensure_usable_dirs, free_id, move_data_away_hint,
@@ -272,7 +273,8 @@ impl<'a> MembershipPlanner<'a> {
         if previous_pid.is_some() {
             new_node.process = None;
         }
-        let cluster = Cluster { uuid: &self.leader.cluster_uuid, is_running: true };
+        let encryption = &Encryption::for_some_nodes(self.desired.inventory, self.facts);
+        let cluster = Cluster { uuid: &self.leader.cluster_uuid, is_running: true, encryption };
         let mut plan = host_plan(self.desired, host, &new_node, Some(cluster))?;
         if new_node.process.is_some() {
             // The node is already running, so keep only the steps that finish an interrupted run.

@@ -8,7 +8,9 @@ use hosts::Host;
 use paxos_host::protocol::Machine;
 
 use super::cluster_settings::{self, ClusterSettings};
+use super::encryption::{self, Encryption};
 use super::replaced_data::{self, Source};
+use super::up::up_with;
 use super::{DesiredState, Goal, Plan, Quorum, Risk, lost_cluster, member, service};
 use crate::artifacts::backup_file::BackupFile;
 use crate::discovery::facts::AllFacts;
@@ -23,6 +25,10 @@ pub enum Operation<'a> {
     },
     /// `up --no-restart`.
     Reload,
+    /// The last stage of `up` for a cluster that moves to TLS: the nodes reject plaintext.
+    RequireTls,
+    /// `up --new-ca`, for the automatic CA.
+    ReplaceCa,
     /// `up --finish`.
     Finish,
     Start,
@@ -108,7 +114,9 @@ impl Operation<'_> {
             Up { .. } | Start | Restart | RollBack | Member(_) | Restore { .. } | Skip { .. } => {
                 true
             }
-            Reload | Finish | Reboot { .. } | Stop { .. } | Destroy => false,
+            Reload | RequireTls | ReplaceCa | Finish | Reboot { .. } | Stop { .. } | Destroy => {
+                false
+            }
         }
     }
 }
@@ -151,7 +159,7 @@ impl<'a> Request<'a> {
             // Never reboot gateway machines, because they belong to the applications that run on
             // them.
             Reboot { .. } => false,
-            Finish | Skip { .. } => false,
+            RequireTls | ReplaceCa | Finish | Skip { .. } => false,
         }
     }
 
@@ -165,13 +173,24 @@ impl<'a> Request<'a> {
         let nodes = &self.selected_nodes();
         match self.operation {
             Operation::Up { .. } | Operation::Reload => {
-                let mut plan = super::up(desired, facts)?;
+                let encryption = match nodes.len() == inventory.hosts.len() {
+                    true => Encryption::for_all_nodes(inventory, facts)?,
+                    false => Encryption::for_some_nodes(inventory, facts),
+                };
+                let mut plan = up_with(desired, facts, &encryption)?;
                 plan.limit_to(nodes, facts)?;
                 if let Operation::Reload = self.operation {
                     plan.limit_to_reloads(facts)?;
                 }
                 Ok(plan)
             }
+            Operation::RequireTls => {
+                let encryption = Encryption::for_some_nodes(inventory, facts).without_plaintext();
+                let mut plan = up_with(desired, facts, &encryption)?;
+                plan.limit_to_reloads(facts)?;
+                Ok(Plan { notes: Vec::new(), ..plan })
+            }
+            Operation::ReplaceCa => encryption::replace_ca(inventory, facts),
             Operation::Finish => super::finish(desired, facts),
             Operation::Start => super::start(inventory, nodes, facts),
             Operation::Restart => super::restart(inventory, nodes, facts),
@@ -210,7 +229,10 @@ impl<'a> Request<'a> {
         }
         plan.ensure_no_directory_problems(inventory, facts)?;
         let applies_inventory = match group {
-            Group::Nodes => matches!(self.operation, Operation::Up { .. } | Operation::Reload),
+            Group::Nodes => matches!(
+                self.operation,
+                Operation::Up { .. } | Operation::Reload | Operation::RequireTls
+            ),
             Group::Service(_) => self.operation.sends_members(),
         };
         if applies_inventory {

@@ -33,8 +33,10 @@ execution_order! {
     Step::SetUpSupervisor { .. },
     Step::Deploy { .. },
     Step::WriteAlertSecrets,
+    Step::WriteCa,
     Step::WriteAccess { reloads: false },
     Step::WriteAccess { reloads: true },
+    Step::RemoveCa,
     // Prepare all new nodes completely before starting any of them.
     Step::CopyBackup(_),
     Step::Format,

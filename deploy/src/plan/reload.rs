@@ -25,6 +25,7 @@ impl Plan {
             let write_access = Step::WriteAccess { reloads: host_facts.process.is_some() };
             host.steps.retain(|step| match step {
                 Step::TryBackup => host_facts.process.is_some(),
+                Step::WriteCa | Step::RemoveCa => true,
                 step => matches!(step, Step::SetUpBackups { .. } | Step::StopBackups),
             });
             host.steps.extend(changes_access.then_some(write_access));

@@ -7,6 +7,7 @@ use api::messages::message;
 use api::start_error::Reason;
 use hosts::{Host, Inventory};
 
+use super::encryption::Encryption;
 use super::installed::check_installed;
 use super::preconditions::{describe_unknown_files, is_prepared, move_data_away_hint};
 use super::replaced_data::{self, Source};
@@ -128,7 +129,8 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         else {
             continue;
         };
-        let cluster = Cluster { uuid: &identity.cluster_uuid, is_running: false };
+        let encryption = &Encryption::for_all_nodes(desired.inventory, facts)?;
+        let cluster = Cluster { uuid: &identity.cluster_uuid, is_running: false, encryption };
         let full_install = host_plan(desired, host, found, Some(cluster))?;
         let deploys = full_install.activation() == Some(Activation::Immediate);
         let is_needed_to_read = |step: &Step| match step {

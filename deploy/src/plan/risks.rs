@@ -11,8 +11,7 @@ use hosts::Inventory;
 use paxos_host::protocol::Volume;
 use serde::Serialize;
 
-use super::{Goal, HostPlan, Membership, Plan, Step, UndoneChange, membership_of};
-use crate::artifacts::certificates;
+use super::{Goal, HostPlan, Membership, Plan, Step, UndoneChange, encryption, membership_of};
 use crate::discovery::differences::{Difference, Key, Values};
 use crate::discovery::facts::{AllFacts, Facts};
 use crate::discovery::history::Author;
@@ -236,7 +235,7 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
         risks.extend(opened_ports_risk(&host_facts.values, &wanted));
     }
     for id in ids_to_compare {
-        risks.extend(tls_risks(inventory, &facts[id], host));
+        risks.extend(encryption::risks(inventory, &facts[id], host));
         risks.extend(rename_risk(&facts[id].values, &inventory.cluster.name));
         risks.extend(security_risks(&facts[id].values, &wanted));
     }
@@ -300,51 +299,6 @@ fn rolled_back_risks(host_facts: &Facts, wanted: &Values, facts: &AllFacts) -> V
 }
 
 const FIX_SETTINGS_HINT: &str = "first restore the previous settings in your files";
-
-/// Returns the risks of applying the inventory's TLS settings to `host`, assuming that clients
-/// expect the `reference` host's current TLS settings.
-fn tls_risks(inventory: &Inventory, reference: &Facts, host: &HostPlan) -> Vec<Risk> {
-    let mut risks = Vec::new();
-    let served_plain = reference.tls.as_ref().is_none_or(|tls| tls.allow_plain);
-    let Some(wanted) = &inventory.tls else {
-        if reference.tls.is_some() {
-            let remedy = "to keep TLS, add a `tls` line under [security] in the inventory";
-            risks.push(RiskKind::Lockout.risk("locks out all clients that use TLS", remedy));
-            risks.push(RiskKind::LessSecurity.risk("disables TLS for clients", remedy));
-        }
-        return risks;
-    };
-    match (served_plain, wanted.allow_plain) {
-        (true, false) => risks.push(RiskKind::Lockout.risk(
-            "locks out all clients without TLS",
-            "set `allow_plain = true` under `tls` until the metric paxos_client_plain_connections \
-             is 0",
-        )),
-        (false, true) => risks.push(RiskKind::LessSecurity.risk(
-            "lets clients connect without TLS",
-            "to require TLS as before, remove `allow_plain` from the inventory",
-        )),
-        _ => {}
-    }
-    let (Some(old), Some(new)) = (&reference.tls, certificates::installed(&host.node_toml)) else {
-        return risks;
-    };
-    let lost = inventory.host_by_id(host.id).map(|host| certificates::lost_names(host, old, &new));
-    if let Some(names) = lost.filter(|names| !names.is_empty()) {
-        risks.push(RiskKind::Lockout.risk(
-            format!("locks out TLS clients that connect to {}", names.join(" or ")),
-            "to keep a name in the certificates, list it in `tls.names` in the inventory",
-        ));
-    }
-    if old.certificate != new.certificate && certificates::is_from_other_ca(wanted, old) {
-        risks.push(RiskKind::Lockout.risk(
-            "locks out all clients that trust only the current CA",
-            "check that `tls.ca` points to this cluster's CA. If you are changing the CA, \
-             distribute the new one to all clients first",
-        ));
-    }
-    risks
-}
 
 fn rename_risk(current: &Values, new: &str) -> Option<Risk> {
     let old = current.setting("cluster").filter(|old| *old != new)?;

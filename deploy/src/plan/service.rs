@@ -75,7 +75,11 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             }
             Goal::Stopped
         }
-        Operation::Finish | Operation::Reboot { .. } | Operation::Skip { .. } => Goal::Inventory,
+        Operation::RequireTls
+        | Operation::ReplaceCa
+        | Operation::Finish
+        | Operation::Reboot { .. }
+        | Operation::Skip { .. } => Goal::Inventory,
     };
     let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
     let name = &host.name;

@@ -47,6 +47,10 @@ pub enum Step {
     Deploy { from: Option<String>, to: String, activation: Activation },
     /// Write the secrets for a monitor's alert receivers, before the settings that refer to them.
     WriteAlertSecrets,
+    /// Store the automatic CA on a node's host, before any certificate that it has issued.
+    WriteCa,
+    /// Remove the automatic CA from a host of a cluster that no longer uses it.
+    RemoveCa,
     /// Write the reloadable settings, such as `clients`, which need no restart. If `reloads` is
     /// true, the running node reloads them.
     WriteAccess { reloads: bool },
@@ -214,6 +218,8 @@ impl Step {
                 let text = "update the alert secrets";
                 describe(Update, text, text)
             }
+            Step::WriteCa => describe(Add, "store the CA", "store the cluster's CA and its key"),
+            Step::RemoveCa => describe(Remove, "remove the CA", "remove the automatic CA"),
             Step::ChangeReceivers => {
                 let text = "update the alert receivers and their secrets";
                 describe(Update, text, text)
@@ -386,6 +392,7 @@ impl Step {
                 | Step::SetUpSupervisor { .. }
                 | Step::Deploy { .. }
                 | Step::WriteAlertSecrets
+                | Step::WriteCa
                 | Step::WriteAccess { .. }
                 | Step::Format
                 | Step::WriteInitialMembers
@@ -414,6 +421,7 @@ impl Step {
             Step::Upload { .. }
             | Step::SetUpSupervisor { .. }
             | Step::WriteAlertSecrets
+            | Step::WriteCa
             | Step::ChangeReceivers
             | Step::WriteCustomFiles { .. }
             | Step::WriteAccess { .. }

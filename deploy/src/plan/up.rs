@@ -7,6 +7,7 @@ use api::status::NodeStatus;
 use hosts::{Host, Inventory};
 use paxos_host::protocol::{Deployment, Process};
 
+use super::encryption::Encryption;
 use super::{
     Activation, DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, backups, drift,
     membership_of, newest_configuration, operators, preconditions, store_version,
@@ -22,6 +23,14 @@ use crate::{digest, layout, role};
 /// Returns the plan for `up`. Hosts that could not be reached or read are missing from `facts` and
 /// get no steps.
 pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
+    up_with(desired, facts, &Encryption::for_all_nodes(desired.inventory, facts)?)
+}
+
+pub(super) fn up_with(
+    desired: &DesiredState<'_>,
+    facts: &AllFacts,
+    encryption: &Encryption,
+) -> Result<Plan> {
     let inventory = desired.inventory;
     let is_member = |host: &Host| membership_of(host.id, facts) == Membership::Member;
     let members: Vec<&Host> = inventory.hosts.iter().filter(|host| is_member(host)).collect();
@@ -44,9 +53,11 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         notes: [drift::notes(inventory, facts), certificate_findings::notes(inventory, facts)]
             .concat(),
         unfinished_store_version: store_version::pending_store_version(desired, facts),
+        keeps_plaintext: encryption.awaits_last_stage(),
         input_digests: input_digests(desired, facts),
         ..Plan::new(inventory, facts, Goal::Inventory)
     };
+    plan.notes.extend(encryption.note(inventory));
     for host in &inventory.hosts {
         let Some(host_facts) = facts.get(&host.id) else { continue };
         if !is_member(host) {
@@ -54,7 +65,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
                 .push(HostPlan { is_excluded: true, ..HostPlan::untouched(host, host_facts) });
             continue;
         }
-        let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some() };
+        let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some(), encryption };
         let mut host_plan = host_plan(desired, host, host_facts, Some(cluster))?;
         if host_facts.process.is_some() && !host_facts.has_settings() {
             let name = &host.name;
@@ -93,6 +104,7 @@ pub(super) struct Cluster<'a> {
     pub(super) uuid: &'a str,
     /// True if a running node reports the membership.
     pub(super) is_running: bool,
+    pub(super) encryption: &'a Encryption,
 }
 
 /// Returns the steps that one host needs. `cluster` is `None` for a gateway or a monitor.
@@ -104,7 +116,9 @@ pub(super) fn host_plan(
 ) -> Result<HostPlan> {
     let release = release_for(desired, host, facts)?;
     let uuid = cluster.map(|it| it.uuid);
-    let node_toml = role::settings_toml(desired.inventory, host, facts.tls.as_ref(), uuid)?;
+    let encryption = cluster.map(|it| it.encryption);
+    let tls = encryption.map(|it| it.settings(desired.inventory, host, facts)).transpose()?;
+    let node_toml = role::settings_toml(desired.inventory, host, tls.flatten().as_ref(), uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);
     let release_name = release.name();
     let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();
@@ -124,6 +138,7 @@ pub(super) fn host_plan(
         steps.push(Step::Stop);
     }
     steps.extend(preparation_steps(desired.inventory, host, facts, cluster)?);
+    steps.extend(encryption.and_then(|it| it.step(desired.inventory, facts)));
     let running = facts.process.as_ref().filter(|_| !must_stop_first);
     let activation = if is_deployed(facts, running, &deployment) {
         None
@@ -151,6 +166,7 @@ pub(super) fn host_plan(
         release: Some(release.clone()),
         deployment: Some(deployment),
         node_toml,
+        ca: encryption.and_then(Encryption::ca).cloned(),
         is_isolated: is_cut_off,
         ..HostPlan::untouched(host, facts)
     })

@@ -191,6 +191,11 @@ fn without_secret(url: &Setting) -> String {
 /// Returns only the certificates from the `tls.ca` file, which may also contain the CA's private
 /// key. Returns `None` if the inventory specifies no CA.
 fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
+    if let Some(hosts::Certificates::Automatic { from_hosts: Some(certificate), .. }) =
+        inventory.tls.as_ref().map(|tls| &tls.certificates)
+    {
+        return Ok(Some(certificate.clone()));
+    }
     let Some(path) = inventory.tls.as_ref().and_then(|tls| tls.certificates.ca()) else {
         return Ok(None);
     };

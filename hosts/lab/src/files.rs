@@ -119,9 +119,10 @@ fn inventory_header(lab: &Lab) -> String {
          [defaults.ssh]\nuser = \"root\"\n\
          identity_file = \"id_ed25519\" # missing after a reboot, until the next `cargo xtask lab up`\n\
          known_hosts = \"known_hosts\"\n\n\
-         # Clients need no password, because only this machine can reach these hosts. To test with\n\
+         # Clients need no password or TLS, because only this machine can reach these hosts. To test with\n\
          # passwords, write clients = \"auth\" and run `paxosctl user add app`.\n\
          [security]\npeers = \"tls\"\nclients = \"open\"\n\
+         tls = {{ allow_plain = true }}\n\
          # The address of this machine: Prometheus on it may scrape the nodes.\n\
          scrape_from = [\"10.231.{index}.1/32\"]\n",
         name = lab.name,

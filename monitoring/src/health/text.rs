@@ -141,6 +141,7 @@ fn describe_risk(setting: &str) -> &str {
     match setting {
         NodeStatus::OPEN_CLIENTS => "clients need no password",
         NodeStatus::PLAIN_PEERS => "traffic between nodes is not encrypted",
+        NodeStatus::PLAIN_CLIENTS => "clients need no TLS",
         other => other,
     }
 }

@@ -27,7 +27,8 @@ pub(crate) fn hint_for_error(error: &io::Error) -> Option<&'static str> {
     }
     Some(match inner.downcast_ref()? {
         InvalidCertificate(UnknownIssuer | BadSignature) => {
-            "pass the cluster's CA certificate with --ca FILE; it is `tls.ca` in the inventory"
+            "pass the cluster's CA certificate with --ca FILE; it is NAME.ca.pem next to the \
+             inventory, or `tls.ca` in it"
         }
         InvalidCertificate(NotValidForNameContext { .. }) => {
             "use the node's address from the inventory, or add this name to `tls.names` there"
@@ -43,7 +44,8 @@ pub(crate) fn hint_for_condition(condition: &Condition) -> Option<&'static str> 
     match condition {
         Condition::Rejects(_) => Some(
             "use a node's client port (not its other ports, and not a Redis server or another \
-             gateway); if the cluster uses TLS, add --ca FILE or --tls",
+             gateway); if the cluster uses TLS, add --ca FILE or --tls. FILE is NAME.ca.pem next to the \
+             inventory, or `tls.ca` in it",
         ),
         Condition::OtherCluster { .. } => Some(
             "pass only nodes of one cluster, and run a separate gateway for each cluster; after a \

@@ -63,7 +63,7 @@ fn update_for(access: &Access) -> Result<Update> {
         "the settings list no nodes; run `paxosctl up` to rewrite them"
     );
     let roots = || certificate::roots(access.ca.as_deref().map(str::as_bytes));
-    let tls = access.has_tls.then(|| certificate::client_config(roots()));
+    let tls = access.has_tls.then(|| certificate::gateway_config(roots()));
     Ok(Update { seeds: access.seeds.clone(), tls })
 }
 

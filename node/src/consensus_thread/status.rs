@@ -258,8 +258,10 @@ impl ConsensusThread {
 
     /// Returns the settings that disable a security feature.
     fn insecure_settings(&self) -> Vec<String> {
-        let security = &self.setup.config.security;
+        let config::NodeConfig { security, tls, listen, .. } = &self.setup.config;
+        let serves_plaintext = tls.as_ref().is_none_or(|tls| tls.allow_plain);
         let words = [
+            (serves_plaintext && !listen.client.ip().is_loopback(), NodeStatus::PLAIN_CLIENTS),
             (security.peers == config::PeerSecurity::Plain, NodeStatus::PLAIN_PEERS),
             (security.clients == config::ClientSecurity::Open, NodeStatus::OPEN_CLIENTS),
         ];

@@ -7,8 +7,8 @@ use super::connections::ClientSocket;
 use crate::client_tls::ClientTls;
 use crate::data::clients::ClientId;
 
-const TLS_REQUIRED: &[u8] =
-    b"-ERR this port accepts only TLS: connect with rediss:// or with redis-cli --tls\r\n";
+const TLS_REQUIRED: &[u8] = b"-ERR this port accepts only TLS: connect through a gateway, or with \
+    rediss:// or redis-cli --tls and the cluster's CA certificate\r\n";
 
 impl DataThread {
     fn requires_tls(&self) -> bool {
@@ -33,17 +33,31 @@ impl DataThread {
 
     /// Replaces the TLS settings. New connections get the new certificate, and existing TLS
     /// connections stay open. If TLS is now required, plaintext connections are closed.
+    ///
+    /// A gateway's plaintext connections are closed even if plaintext is allowed. The gateway may
+    /// have been given the CA since it opened them, and its clients do not notice a reconnect.
     pub(super) fn replace_tls(&mut self, tls: Option<ClientTls>) {
         self.tls = tls;
-        let plain: Vec<ClientId> = self.connections.plaintext_clients().collect();
-        if self.requires_tls() && !plain.is_empty() {
-            tracing::warn!(
-                count = plain.len(),
-                "TLS is now required; closing plaintext connections"
-            );
-            for id in plain {
+        if self.tls.is_none() {
+            return;
+        }
+        let mut direct_count = 0;
+        for id in Vec::from_iter(self.connections.plaintext_clients()) {
+            let client = self.data.clients.table.get(id);
+            if client.is_some_and(|it| it.is_heartbeat || it.connection.is_upstream()) {
+                // Not `kill`, which would make the gateway disconnect its client too.
+                self.data.close(id);
+                self.connections.sockets[&id].abort.notify_one();
+            } else if self.requires_tls() {
                 self.kill(id);
+                direct_count += 1;
             }
+        }
+        if direct_count > 0 {
+            tracing::warn!(
+                count = direct_count,
+                "TLS is now required; closed plaintext connections"
+            );
         }
     }
 }

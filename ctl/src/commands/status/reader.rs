@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::messages::{Command, Verb, message};
+use api::status::NodeStatus;
 use deploy::discovery::facts::{self, AllFacts, Facts};
 use deploy::discovery::start_failure::StartFailure;
 use deploy::discovery::unfinished;
@@ -127,6 +128,15 @@ impl StatusReader {
         if inventory.backup.is_some() && preliminary.backup.is_none() && !preliminary.partial {
             let cause = "the inventory has [backup], but no host is sending backups";
             let advice = message!(Command::from(Verb::Up), " sets them up");
+            from_hosts.push(Problem::new(Severity::Warning, cause).advise(advice));
+        }
+        let requires_tls = inventory.tls.as_ref().is_some_and(|tls| !tls.allow_plain);
+        if requires_tls && preliminary.insecure.iter().any(|it| it == NodeStatus::PLAIN_CLIENTS) {
+            let cause = "the nodes still accept clients without TLS";
+            let advice = message!(
+                "switch direct clients and standalone gateways to TLS, then run ",
+                Verb::Up.with("--allow lockout")
+            );
             from_hosts.push(Problem::new(Severity::Warning, cause).advise(advice));
         }
         for sample in &mut nodes {

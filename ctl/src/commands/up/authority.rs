@@ -1,19 +1,22 @@
 //! Creates the CA that signs the certificates for the client ports.
 
+use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
-use api::messages::message;
-use deploy::artifacts::certificates::Authority;
+use api::messages::{Verb, message};
+use deploy::artifacts::certificates::{Authority, only_certificates};
 use deploy::discovery::certificate_findings::needs_initial_ca;
 use deploy::discovery::facts::AllFacts;
-use deploy::plan::{DesiredState, Plan};
+use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
 use hosts::{Certificates, Inventory, Tls};
 use serde_json::json;
 
+use crate::apply::{self, Change, LockWait, apply};
 use crate::error::internal;
 use crate::error::{Error, Result};
 use crate::job::Context;
+use crate::{cluster, files};
 
 /// Returns the `up` plan that `draft` builds. If the cluster is enabling TLS for the first time,
 /// creates the CA first.
@@ -53,7 +56,10 @@ fn plan_with_temporary_authority(
 }
 
 /// Runs `up --new-ca`.
-pub fn create(context: &Context, inventory: &Inventory) -> Result<()> {
+pub async fn create(context: &Context, inventory: &Inventory, lock: &LockWait) -> Result<()> {
+    if let Some(ca_file) = inventory.automatic_ca_file() {
+        return replace_automatic_ca(context, inventory, ca_file, lock).await;
+    }
     let (ca, ca_key) = ca_files(inventory)?;
     let verb = if context.global.dry_run {
         "dry run: `up --new-ca` would create"
@@ -63,7 +69,52 @@ pub fn create(context: &Context, inventory: &Inventory) -> Result<()> {
     };
     context
         .print(json!({ "ca": ca, "ca_key": ca_key }), format!("{verb} {}", describe(ca, ca_key)));
-    context.ui.hint("once all clients trust this CA, `paxosctl up` installs its certificates");
+    context.ui.hint(NEXT_STEP);
+    Ok(())
+}
+
+const NEXT_STEP: &str = "once all clients trust this CA, `paxosctl up` installs its certificates";
+
+struct ReplaceCa;
+
+impl Change for ReplaceCa {
+    /// A host that kept the previous CA would count as a witness for it.
+    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
+        Error::merge(errors.to_vec())?;
+        request.draft(Group::Nodes, facts)
+    }
+
+    fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
+        context.ui.confirm("Direct clients and standalone gateways will need the new CA. Continue?")
+    }
+}
+
+/// Gives the hosts a new CA, and adds its certificate to `ca_file`. Clients that use this file then
+/// trust both CAs.
+async fn replace_automatic_ca(
+    context: &Context,
+    inventory: &Inventory,
+    ca_file: &Path,
+    lock: &LockWait,
+) -> Result<()> {
+    cluster::ensure_no_selection(context, "all nodes must have the same CA")?;
+    let fleet = cluster::connect_to_change(context, inventory).await;
+    // After the change, the hosts no longer have the previous certificate.
+    cluster::ca_file::read_from_hosts(context, &mut inventory.clone(), &fleet).await;
+    let desired = DesiredState::without_release(inventory);
+    let nodes = inventory.hosts.iter().collect();
+    let request = apply::request(context, Operation::ReplaceCa, desired, nodes);
+    let applied = apply(context, &request, &fleet, lock, "up --new-ca", &ReplaceCa).await?;
+    if let Some(ca) = applied.plan.hosts[0].ca.as_ref().filter(|_| !context.global.dry_run) {
+        let previous = only_certificates(&fs::read(ca_file).unwrap_or_default());
+        files::write_atomically(ca_file, previous + ca.certificate())?;
+        context
+            .ui
+            .say(format!("added the new CA to {}: give it to your clients", ca_file.display()));
+    }
+    if applied.report(context, Verb::Up.with("--new-ca"), json!({ "ca": ca_file })) {
+        context.ui.hint(NEXT_STEP);
+    }
     Ok(())
 }
 

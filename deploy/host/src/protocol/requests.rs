@@ -31,6 +31,7 @@ pub enum TextFile {
     History,
     Wiping,
     Companion,
+    Ca,
 }
 
 impl TextFile {
@@ -43,6 +44,7 @@ impl TextFile {
             TextFile::History => layout::HISTORY,
             TextFile::Wiping => layout::WIPING,
             TextFile::Companion => layout::COMPANION,
+            TextFile::Ca => layout::CA,
         }
     }
 }

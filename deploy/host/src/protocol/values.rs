@@ -103,6 +103,8 @@ pub struct Survey {
     /// The settings of `current`. `None` if the file is missing.
     pub settings: Option<String>,
     pub access: Option<String>,
+    /// The certificate and key of the automatic CA.
+    pub ca: Option<String>,
     /// The deployment that a rollback would select, with the contents of its settings file.
     #[serde(rename = "former")]
     pub previous: Option<(Deployment, String)>,

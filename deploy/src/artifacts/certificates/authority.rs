@@ -1,7 +1,9 @@
-//! The cluster's certificate authority (CA): a certificate file and a key file on the operator's
-//! machine. The key is never sent to a host.
+//! A certificate authority (CA) that `paxosctl` creates, and the certificates that it issues. With
+//! `tls.ca_key` in the inventory, it is two files on the operator's machine, and the key is never
+//! sent to a host. Otherwise it is an [`super::AutomaticCa`].
 
 use std::io::Write;
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -38,15 +40,11 @@ impl Authority {
                      yet",
                 ));
         }
-        let key = new_key()?;
-        let mut params = authority_params(&key);
-        params.not_before = (now - BACKDATED).into();
-        params.not_after = (now + DAY * AUTHORITY_DAYS).into();
-        let certificate = params.self_signed(&key).map_err(generation_error)?;
+        let Pair { chain, key } = generate(now - BACKDATED..now + DAY * AUTHORITY_DAYS)?;
         // Write the key first. If we were interrupted in between, a certificate without its key
         // would be mistaken for a CA whose key another operator holds.
-        write(ca_key, 0o600, &pem("PRIVATE KEY", key.serialized_der()))?;
-        write(ca, 0o666, &pem("CERTIFICATE", certificate.der()))
+        write(ca_key, 0o600, &key.to_pem())?;
+        write(ca, 0o666, &chain.to_pem())
     }
 
     /// Reads the certificate and key of an existing CA, and checks that they match.
@@ -60,36 +58,57 @@ impl Authority {
                 ));
         }
         let key = files::read_matching_key(&files::read_chain(ca)?, ca_key)?;
-        let key = KeyPair::try_from(key.der()).map_err(|cause| files::cannot_use(ca_key, cause))?;
-        let issuer = Issuer::new(authority_params(&key), key);
-        Ok(Authority { issuer, trust: Trust::of(Some(ca))? })
+        Authority::new(&key, Trust::of(Some(ca))?).map_err(|cause| files::cannot_use(ca_key, cause))
     }
 
-    /// Generates a new key and issues a certificate that is valid only for `names`.
+    pub(super) fn new(key: &Key, trust: Trust) -> Result<Authority, rcgen::Error> {
+        let key = KeyPair::try_from(key.der())?;
+        Ok(Authority { issuer: Issuer::new(authority_params(&key), key), trust })
+    }
+
+    /// Generates a new key and issues a certificate that is valid only for `names`, for one year.
     pub fn issue(&self, names: &[&str], now: SystemTime) -> Result<Pair> {
+        self.issue_for(names, now - BACKDATED..now + DAY * CERTIFICATE_DAYS)
+    }
+
+    pub(super) fn issue_for(&self, names: &[&str], validity: Range<SystemTime>) -> Result<Pair> {
         let key = new_key()?;
         let owned = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
         let mut params = CertificateParams::new(owned).map_err(generation_error)?;
         params.distinguished_name.push(DnType::CommonName, "paxos node");
-        params.not_before = (now - BACKDATED).into();
-        params.not_after = (now + DAY * CERTIFICATE_DAYS).into();
+        params.not_before = validity.start.into();
+        params.not_after = validity.end.into();
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         // Python 3.13 rejects a certificate without this extension.
         params.use_authority_key_identifier_extension = true;
         let signed = params.signed_by(&key, &self.issuer).map_err(generation_error)?;
-        let chain = Chain::parse(&pem("CERTIFICATE", signed.der())).map_err(generation_error)?;
-        self.trust.verify(&chain, names, now).map_err(|error| {
+        let pair = to_pair(&signed, &key)?;
+        self.trust.verify(&pair.chain, names, validity.start + BACKDATED).map_err(|error| {
             error.hint(
                 "`tls.ca_key` works only with a CA created by `paxosctl`. To use another CA, \
                  supply your own files with `tls.certificate` and `tls.key`",
             )
         })?;
-        let key =
-            Key::parse(&pem("PRIVATE KEY", key.serialized_der())).map_err(generation_error)?;
-        Ok(Pair { chain, key })
+        Ok(pair)
     }
+}
+
+/// Generates the certificate and key of a new CA.
+pub(super) fn generate(validity: Range<SystemTime>) -> Result<Pair> {
+    let key = new_key()?;
+    let mut params = authority_params(&key);
+    params.not_before = validity.start.into();
+    params.not_after = validity.end.into();
+    to_pair(&params.self_signed(&key).map_err(generation_error)?, &key)
+}
+
+fn to_pair(certificate: &rcgen::Certificate, key: &KeyPair) -> Result<Pair> {
+    Ok(Pair {
+        chain: Chain::parse(&pem("CERTIFICATE", certificate.der())).map_err(generation_error)?,
+        key: Key::parse(&pem("PRIVATE KEY", key.serialized_der())).map_err(generation_error)?,
+    })
 }
 
 /// Generates a P-256 key. The default curve, P-384, makes handshakes several times slower, which
@@ -120,6 +139,6 @@ fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
     write().map_err(|cause| Error::usage(format!("cannot write {}", path.display())).because(cause))
 }
 
-fn generation_error(cause: impl std::fmt::Display) -> Error {
+pub(super) fn generation_error(cause: impl std::fmt::Display) -> Error {
     Error::new(Kind::Internal, "cannot generate a certificate").because(cause)
 }

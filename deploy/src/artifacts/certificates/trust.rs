@@ -30,6 +30,10 @@ impl Trust {
         Ok(Trust(roots))
     }
 
+    pub fn of_pem(certificates: &str) -> Trust {
+        Trust(certificate::roots(Some(certificates.as_bytes())))
+    }
+
     /// Trusts all certificates found in the files of a directory.
     pub(super) fn from_dir(path: &Path) -> Result<Trust> {
         let error = Error::usage(format!("cannot read the CA certificates in {}", path.display()));
@@ -69,6 +73,10 @@ impl Trust {
 
     pub fn client_config(self) -> Arc<ClientConfig> {
         certificate::client_config(self.0)
+    }
+
+    pub fn gateway_config(self) -> Arc<ClientConfig> {
+        certificate::gateway_config(self.0)
     }
 
     /// Returns an error if a client that connects to any of `names` would reject the chain.

@@ -52,7 +52,7 @@ impl Project<'_> {
     }
 }
 
-/// Returns the inventory for the containers. Clients need no password, because only this machine
+/// Returns the inventory for the containers. Clients need no password or TLS, because only this machine
 /// can reach the nodes.
 pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
     let config = toml::Value::from(project.config).to_string();
@@ -60,7 +60,7 @@ pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
         "# The containers of `xtask compose`. Only this machine reaches them.\n\
          schema = 1\n\n[cluster]\nname = \"compose\"\nconfig = {config}\n\n\
          [defaults]\ndeploy_dir = \"{DIRECTORY}\"\ndata_dir = \"{DIRECTORY}/data\"\n\n\
-         [security]\npeers = \"tls\"\nclients = \"open\"\nscrape_from = [\"{}\"]\n",
+         [security]\npeers = \"tls\"\nclients = \"open\"\ntls = false\nscrape_from = [\"{}\"]\n",
         project.subnet()
     );
     for id in 1..=project.servers {

@@ -6,6 +6,7 @@ use hosts::Host;
 use monitoring::date::rfc3339;
 use paxos_host::protocol::{Boot, PutTarget, Select, SetUp, TextFile, WriteAccess, WriteSettings};
 
+use crate::artifacts::certificates::AutomaticCa;
 use crate::artifacts::render;
 use crate::discovery::history::Author;
 use crate::error::Result;
@@ -60,6 +61,11 @@ pub(crate) async fn select(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Res
 async fn write_settings(member: &Member, plan: &HostPlan) -> Result<()> {
     let (settings, _) = config::split_node_toml(&plan.node_toml);
     member.call("write the settings", WriteSettings(settings.to_owned())).await
+}
+
+/// Stores the plan's automatic CA on the host, or removes the host's copy if the plan has none.
+pub(crate) async fn write_ca(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    member.write_file(TextFile::Ca, plan.ca.as_ref().map(AutomaticCa::to_secret_pem)).await
 }
 
 pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool) -> Result<()> {

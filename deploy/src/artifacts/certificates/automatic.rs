@@ -1,0 +1,96 @@
+//! The CA of a cluster whose inventory names no certificates. Its key is stored on the nodes' hosts,
+//! which are trusted with the data anyway, so the operator has no secret to keep.
+
+use std::fmt;
+use std::ops::Range;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use certificate::{Chain, Key};
+use config::ClientTls;
+use hosts::{Host, Tls};
+
+use super::authority::{self, Authority};
+use super::{NOW, Pair, Trust, issued_names, trust};
+use crate::error::Result;
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct AutomaticCa {
+    /// In PEM format.
+    certificate: String,
+    /// In PEM format.
+    key: String,
+}
+
+/// Returns the validity of the CA and its certificates: from 2000 to 3000. With the CA's key on the
+/// same hosts, an expiry would protect nothing, and a wrong clock could cause an outage.
+fn validity() -> Range<SystemTime> {
+    let [start, end] = [946_684_800, 32_503_680_000].map(Duration::from_secs);
+    UNIX_EPOCH + start..UNIX_EPOCH + end
+}
+
+impl AutomaticCa {
+    pub fn generate() -> Result<AutomaticCa> {
+        let Pair { chain, key } = authority::generate(validity())?;
+        Ok(AutomaticCa { certificate: chain.to_pem(), key: key.to_pem() })
+    }
+
+    /// Parses a host's copy. Returns `None` unless it is one certificate and its key.
+    pub fn parse(text: &str) -> Option<AutomaticCa> {
+        let (chain, key) = (Chain::parse(text).ok()?, Key::parse(text).ok()?);
+        (chain.intermediates().is_empty() && chain.with_key(&key).is_ok())
+            .then(|| AutomaticCa { certificate: chain.to_pem(), key: key.to_pem() })
+    }
+
+    /// Returns the file that a node's host stores. It contains the private key.
+    pub fn to_secret_pem(&self) -> String {
+        format!("{}{}", self.certificate, self.key)
+    }
+
+    /// Returns the public certificate, in PEM format.
+    pub fn certificate(&self) -> &str {
+        &self.certificate
+    }
+
+    pub fn has_issued(&self, installed: &ClientTls) -> bool {
+        Pair::parse(installed).is_ok_and(|pair| self.trust().verify(&pair.chain, &[], *NOW).is_ok())
+    }
+
+    /// Returns the host's installed certificate if this CA issued it for all required names, and a
+    /// new one otherwise. A new one keeps the previous names: when a node's address changes, it gets
+    /// its certificate first, while the gateways still use the old address.
+    pub(crate) fn keep_or_issue(
+        &self,
+        tls: &Tls,
+        host: &Host,
+        installed: Option<&ClientTls>,
+    ) -> Result<Pair> {
+        let installed =
+            installed.filter(|it| self.has_issued(it)).and_then(|it| Pair::parse(it).ok());
+        let previous_names = installed.as_ref().map(|it| trust::names_in(&it.chain));
+        let mut names = issued_names(tls, host);
+        let covers_names = |pair: &Pair| self.trust().verify(&pair.chain, &names, *NOW).is_ok();
+        if let Some(pair) = installed.filter(covers_names) {
+            return Ok(pair);
+        }
+        for name in previous_names.iter().flatten() {
+            if !names.contains(&name.as_str()) {
+                names.push(name);
+            }
+        }
+        let key = Key::parse(&self.key).map_err(authority::generation_error)?;
+        let authority = Authority::new(&key, self.trust()).map_err(authority::generation_error)?;
+        authority.issue_for(&names, validity())
+    }
+
+    fn trust(&self) -> Trust {
+        Trust::of_pem(&self.certificate)
+    }
+}
+
+impl fmt::Debug for AutomaticCa {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AutomaticCa")
+            .field("certificate", &self.certificate)
+            .finish_non_exhaustive()
+    }
+}
