@@ -1,5 +1,6 @@
 //! The integration tests of `deploy`. They share one binary to save build time.
 
+mod automatic_ca;
 mod backup_plan;
 mod certificates;
 mod departed;

@@ -118,6 +118,26 @@ fn omitted_keys_get_defaults() {
 }
 
 #[test]
+fn tls_is_the_default_if_another_machine_can_reach_a_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let ca_file = |security: &str, host: &str| {
+        let text = format!(
+            "schema = 1\ncluster.name = 'demo'\n{security}\n[[host]]\nname = 'n1'\nid = 1\n{host}"
+        );
+        let path = directory.path().join("prod.toml");
+        std::fs::write(&path, text).unwrap();
+        hosts::load(path).unwrap().automatic_ca_file().map(Path::to_owned)
+    };
+    let expected = Some(directory.path().join("prod.ca.pem"));
+    assert_eq!(ca_file("", "address = '10.0.0.1'"), expected);
+    assert_eq!(ca_file("security.tls.allow_plain = true", "address = '10.0.0.1'"), expected);
+    assert_eq!(ca_file("", "address = '127.0.0.1'\nlisten = '0.0.0.0'"), expected);
+    assert_eq!(ca_file("security.tls = true", "address = '127.0.0.1'"), expected);
+    assert_eq!(ca_file("", "address = '127.0.0.1'"), None);
+    assert_eq!(ca_file("security.tls = false", "address = '10.0.0.1'"), None);
+}
+
+#[test]
 fn a_host_overrides_the_defaults() {
     let text = r#"
 schema = 1

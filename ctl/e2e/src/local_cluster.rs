@@ -128,6 +128,12 @@ pub struct User {
 /// Starts a cluster that requires clients to authenticate.
 pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
     let mut cluster = start(servers, |spec| spec.clients = ClientSecurity::Auth).await;
+    add_users(&mut cluster, users).await;
+    cluster
+}
+
+/// Adds the first users to a cluster.
+pub async fn add_users(cluster: &mut TestCluster, users: &[User]) {
     let config_path = cluster.node(1).config_path();
     let ask = |words: &[&str]| {
         let mut node = Command::new(node_binary());
@@ -144,7 +150,6 @@ pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
         assert!(output.status.success(), "{output:?}");
     }
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
-    cluster
 }
 
 /// Starts three nodes with long timeouts. On a busy machine a leadership transfer may take a second

@@ -261,6 +261,7 @@ fn run_measurements(keys: u32, rounds: u32) -> Result<()> {
         "failover_dropped::",
         "leadership_transfer::",
         "exact_replies::",
+        "tls::reconnects::",
     ]))
 }
 

@@ -87,8 +87,8 @@ impl Encryption {
                 Ok(Some(pair.settings(tls.allow_plain || keeps_plaintext)))
             }
             // Without a CA, nothing changes. A new node serves plaintext only if the others do.
-            _ if facts.serves_plaintext.is_some() || self.keeps_plaintext => Ok(installed.cloned()),
-            Found::Absent if tls.allow_plain => Ok(None),
+            _ if facts.serves_plaintext.is_some() => Ok(installed.cloned()),
+            Found::Absent if self.keeps_plaintext || tls.allow_plain => Ok(None),
             Found::Absent | Found::Unknown => {
                 Err(Error::new(Kind::Guard, "cannot issue a certificate for the client port")
                     .on(&*host.name)

@@ -16,6 +16,9 @@ use lab::{Lab, LabSettings};
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
+/// The line of a lab's inventory that lets the tests' own clients connect without TLS.
+pub(crate) const ALLOW_PLAIN: &str = "tls = { allow_plain = true }\n";
+
 /// Name of the nftables table with the rules that drop packets on a host.
 pub(crate) const TABLE: &str = "inet cut";
 

@@ -1,6 +1,8 @@
 //! Tests of TLS on the client port, with nodes on this machine.
 
+mod by_default;
 mod clients;
+mod reconnects;
 mod scenarios;
 
 use std::fs;
@@ -15,6 +17,7 @@ use redis_client::{Connection, ConnectionError, Tls, command};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::gateway::process::Gateway;
 use e2e::local_cluster::{APP, PASSWORD, TIMEOUT, TestCluster, start_with_users};
 use test_support::wait::until;
 
@@ -35,7 +38,11 @@ pub(crate) struct Encrypted {
 impl Encrypted {
     /// Starts nodes that require TLS.
     pub(crate) async fn start(servers: u32) -> Encrypted {
-        let cluster = start_with_users(servers, &[APP]).await;
+        Encrypted::of(start_with_users(servers, &[APP]).await)
+    }
+
+    /// Makes the running nodes require TLS.
+    fn of(cluster: TestCluster) -> Encrypted {
         let ca = cluster.dir.path().join("ca.pem");
         Authority::create(&ca, &ca.with_extension("key"), SystemTime::now()).unwrap();
         let tls = Trust::of(Some(&ca)).unwrap().client_config();
@@ -101,6 +108,34 @@ async fn port_serves_both_kinds_of_clients_until_tls_is_required() {
         "{rejection:?}"
     );
     assert!(silent.call(&[b"PING"]).await.is_err());
+}
+
+#[tokio::test]
+async fn requiring_tls_does_not_disconnect_the_clients_of_a_gateway() {
+    let site = Encrypted::start(1).await;
+    let pair = site.issue(0);
+    site.reload(&pair, true).unwrap();
+    let gateway = Gateway::start(&site.address());
+    let mut client = gateway.connect_authenticated();
+    client.call("SET k v", "+OK");
+    site.reload(&pair, false).unwrap();
+    site.reload(&pair, true).unwrap();
+    client.call("GET k", "$1|v");
+}
+
+/// A failover makes a gateway reconnect all its clients, so their handshakes must be cheap.
+#[tokio::test]
+async fn gateway_resumes_its_session_without_a_key_exchange() {
+    let site = Encrypted::start(1).await;
+    let config = Trust::of(Some(&site.ca)).unwrap().gateway_config();
+    let handshakes = [(); 3].map(|()| {
+        let name = site.cluster.spec.address.into();
+        let mut tls = rustls::ClientConnection::new(config.clone(), name).unwrap();
+        tls.complete_io(&mut std::net::TcpStream::connect(site.address()).unwrap()).unwrap();
+        (tls.handshake_kind().unwrap(), tls.negotiated_key_exchange_group().is_some())
+    });
+    use rustls::HandshakeKind::{Full, Resumed};
+    assert_eq!(handshakes, [(Full, true), (Resumed, false), (Resumed, false)]);
 }
 
 #[tokio::test]

@@ -25,7 +25,8 @@ paxos:*:{ACCOUNT}:{ACCOUNT}::/mnt:/bin/sh
 INVENTORY = """\
 schema = 1
 cluster = {{ name = "failover", binary = "{bin_dir}/paxos-node" }}
-security = {{ scrape_from = ["{clients}/32"] }}
+# The gateway uses TLS in any case. Direct clients use none, as with the other stores.
+security = {{ scrape_from = ["{clients}/32"], tls = {{ allow_plain = true }} }}
 
 [defaults]
 deploy_dir = "/mnt/deploy"

@@ -98,7 +98,7 @@ pub(super) fn table(results: &Results) -> Table {
         ],
         legend: &[
             "paxos: three nodes, clients connected to the leader. -gateway: through an installed \
-             gateway.",
+             gateway, which alone uses TLS to the nodes.",
             "paxosctl-gateway: through `paxosctl gateway`.",
             "-haproxy: through HAProxy in TCP mode, single-threaded like the gateway. It does not \
              hide failures.",

@@ -28,6 +28,7 @@ pub(super) fn installed_gateway(
     listen: SocketAddr,
     socket: Option<&str>,
     leader: &str,
+    ca: Option<&str>,
     dir: &Path,
 ) -> Result<Command> {
     let http = SocketAddr::new(listen.ip(), listen.port() - 1);
@@ -44,7 +45,11 @@ pub(super) fn installed_gateway(
     }
     let settings = dir.join("node.toml");
     files::write_atomically(&settings, text)?;
-    files::write_atomically(&dir.join(config::ACCESS_FILE), format!("seeds = ['{leader}']\n"))?;
+    let mut access = format!("seeds = ['{leader}']\n");
+    if let Some(ca) = ca {
+        access += &format!("has_tls = true\nca = {}\n", json!(ca));
+    }
+    files::write_atomically(&dir.join(config::ACCESS_FILE), access)?;
     let command = || {
         let mut command = Command::new(node);
         command.arg("--config").arg(&settings);

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use api::admin::Request;
 use bench::relay::Relay;
-use config::{Members, PeerSecurity};
+use config::{Members, NodeConfig, PeerSecurity};
+use deploy::artifacts::certificates::AutomaticCa;
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
 use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
@@ -64,8 +65,10 @@ pub(super) enum Layout {
     /// Five nodes with the `wan` preset: see [`Running::set_distance`].
     Distant,
     /// The clients use the gateway that `paxosctl up` installs, which is the same binary as the
-    /// nodes.
+    /// nodes. It connects to them with TLS.
     Gateway,
+    /// Like `Gateway`, but without TLS.
+    PlainGateway,
     /// The clients use the installed gateway's Unix socket.
     Socket,
     /// The clients use `paxosctl gateway`.
@@ -80,7 +83,7 @@ pub(super) const SOCKET: Server = Server::new("paxos-socket", Product::Paxos(Lay
 pub(super) const PAXOSCTL: Server =
     Server::new("paxosctl-gateway", Product::Paxos(Layout::Paxosctl), 3);
 pub(super) const BASELINE_GATEWAY: Server =
-    Server::new("baseline-gateway", Product::Baseline(Layout::Gateway), 3);
+    Server::new("baseline-gateway", Product::Baseline(Layout::PlainGateway), 3);
 pub(super) const HAPROXY: Server = Server::new("paxos-haproxy", Product::Paxos(Layout::Haproxy), 3);
 pub(super) const BASELINE: Server = Server::new("baseline", Product::Baseline(Layout::Plain), 3);
 pub(super) const REPLICATED: Server = Server::new("redis-replicated", Product::RedisWithDisk, 3);
@@ -300,6 +303,8 @@ impl Server {
             Layout::Distant => insert_relays(&cluster).await?,
             _ => Vec::new(),
         };
+        let is_encrypted = matches!(layout, Layout::Gateway | Layout::Socket);
+        let ca = is_encrypted.then(|| enable_tls(&cluster)).transpose()?;
         for node in &mut cluster.nodes {
             node.start()?;
         }
@@ -317,13 +322,14 @@ impl Server {
         let path = std::path::absolute(dir.join("socket")).map_err(file_error("find", dir))?;
         let socket = (layout == Layout::Socket).then(|| path.display().to_string());
         let command = match layout {
-            Layout::Gateway | Layout::Socket => {
+            Layout::Gateway | Layout::PlainGateway | Layout::Socket => {
                 let node = self.binary(args)?;
                 Some(processes::installed_gateway(
                     &node,
                     listen,
                     socket.as_deref(),
                     &addresses[0],
+                    ca.as_ref().map(AutomaticCa::certificate),
                     dir,
                 )?)
             }
@@ -424,6 +430,20 @@ impl Server {
 fn running(addresses: Vec<String>, processes: Vec<ChildProcess>) -> Running {
     let pids = processes.iter().map(|process| process.0.id()).collect();
     Running { addresses, pids, _processes: processes, ..Running::default() }
+}
+
+/// Gives the nodes a certificate, as `paxosctl up` does, and returns its CA. The cluster must not
+/// have been started yet.
+fn enable_tls(cluster: &LocalCluster) -> Result<AutomaticCa> {
+    let ca = AutomaticCa::generate()?;
+    let pair = ca.issue(&[&cluster.spec.address.to_string()])?;
+    for node in &cluster.nodes {
+        let path = node.config_path();
+        let config = NodeConfig::load(&path).map_err(file_error("read", &path))?;
+        let tls = Some(pair.settings(false));
+        files::write_atomically(&path, NodeConfig { tls, ..config }.to_toml())?;
+    }
+    Ok(ca)
 }
 
 /// Routes peer traffic through latency-injecting relays. The cluster must not have been started

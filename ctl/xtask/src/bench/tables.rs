@@ -253,6 +253,7 @@ fn comparison(results: &Results) -> Table {
             "paxos: three nodes, clients connected to the leader. -spread: clients spread over all \
              nodes. -tls: TLS between nodes.",
             "-gateway: through an installed gateway. -socket: through its Unix socket, while all others use TCP.",
+            "These two use TLS from the gateway to the nodes. The baseline and the other servers do not.",
             "main: 64 clients, except \"1 writer\" and \"50 transactions\", where one client \
              pipelines 50 transactions.",
             "An operation is a complete job, a transaction or a single command.",

@@ -77,9 +77,14 @@ impl AutomaticCa {
                 names.push(name);
             }
         }
+        self.issue(&names)
+    }
+
+    /// Generates a new key and issues a certificate that is valid only for `names`.
+    pub fn issue(&self, names: &[&str]) -> Result<Pair> {
         let key = Key::parse(&self.key).map_err(authority::generation_error)?;
         let authority = Authority::new(&key, self.trust()).map_err(authority::generation_error)?;
-        authority.issue_for(&names, validity())
+        authority.issue_for(names, validity())
     }
 
     fn trust(&self) -> Trust {

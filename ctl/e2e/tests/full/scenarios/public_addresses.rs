@@ -8,7 +8,7 @@ use std::process::Command;
 
 use super::prometheus::Prometheus;
 use super::ssh_logins::with_home;
-use crate::lab_harness::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{ALLOW_PLAIN, CommandOutput, HEALTHY, Site};
 use crate::migration::servers::{INSTALLED, Redis};
 use test_support::wait::blocking::until;
 
@@ -59,8 +59,8 @@ fn in_lab(site: &Site, last: u8) -> String {
 impl Cloud {
     fn new(site: Site) -> Cloud {
         let inventory = site.open_inventory_with("redirect = true\n");
-        let tls = "[security]\ntls = { ca = \"ca.pem\", ca_key = \"ca.key\" }";
-        let mut text = fs::read_to_string(&inventory).unwrap().replace("[security]", tls);
+        let tls = "tls = { ca = \"ca.pem\", ca_key = \"ca.key\" }\n";
+        let mut text = fs::read_to_string(&inventory).unwrap().replace(ALLOW_PLAIN, tls);
         for (host, last) in [("n1", 101), ("n2", 102), ("n3", 103)] {
             let (operator, private) = (in_lab(&site, 1), in_lab(&site, last));
             let mut lines = format!("name = \"{host}\"\nadvertise = \"{private}\"");

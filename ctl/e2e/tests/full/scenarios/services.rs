@@ -6,7 +6,7 @@ mod changes;
 mod custom_files;
 pub(super) mod inbox;
 mod long_runs;
-pub(super) mod system;
+pub(crate) mod system;
 mod upgrades;
 
 use std::fs;
@@ -19,7 +19,7 @@ use test_support::wait::blocking::until;
 
 use self::system::{AS_NOBODY, System};
 use super::monitor::http_get;
-use crate::lab_harness::{CommandOutput, Site, read_until};
+use crate::lab_harness::{ALLOW_PLAIN, CommandOutput, Site, read_until};
 use crate::skipped;
 
 #[test]
@@ -239,9 +239,8 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     let Some(site) = Site::new("gwfollow", 3) else { return };
     let mut system = System::of(site);
     let gateway = system.gateway("gw", "n3") + "hold = '60s'\n";
-    system.head = system
-        .head
-        .replace("[security]", "[security]\ntls = { ca = 'first.pem', ca_key = 'first.key' }");
+    system.head =
+        system.head.replace(ALLOW_PLAIN, "tls = { ca = 'first.pem', ca_key = 'first.key' }\n");
     system.write_inventory(&[1], &gateway);
     system.ctl("up --dry-run").expect(0);
     system.ctl("up").expect(0);

@@ -11,7 +11,7 @@ use test_support::wait;
 use workload::load::{Load, Spec};
 
 use super::issue;
-use crate::lab_harness::{CommandOutput, Site};
+use crate::lab_harness::{ALLOW_PLAIN, CommandOutput, Site};
 use e2e::local_cluster::{assert_no_lost_writes, light_load, wait_for_writes};
 
 const ISSUED: &str = r#"ca = "ca.pem", ca_key = "ca.key""#;
@@ -24,12 +24,12 @@ struct Cluster {
 
 impl Cluster {
     /// Writes an inventory with the first `hosts` hosts of the lab. If `tls` is given, it becomes
-    /// the content of the `tls` table.
+    /// the content of the `tls` table. Otherwise TLS is disabled.
     fn write(&self, hosts: usize, tls: Option<&str>) {
         let text = fs::read_to_string(self.site.open_inventory()).unwrap();
         let parts: Vec<&str> = text.split("\n[[host]]").take(1 + hosts).collect();
-        let line = tls.map(|keys| format!("\ntls = {{ {keys} }}")).unwrap_or_default();
-        let text = parts.join("\n[[host]]").replace("[security]", &format!("[security]{line}"));
+        let value = tls.map_or_else(|| "false".to_owned(), |keys| format!("{{ {keys} }}"));
+        let text = parts.join("\n[[host]]").replace(ALLOW_PLAIN, &format!("tls = {value}\n"));
         fs::write(&self.inventory, text).unwrap();
     }
 
@@ -113,7 +113,9 @@ async fn running_cluster_enables_tls_and_renews_certificates_without_a_restart()
     let key = fs::read_to_string(cluster.file("n1.key")).unwrap();
     bundle.prints("BEGIN CERTIFICATE").never_prints(key.lines().nth(2).unwrap());
 
-    // Omit the `tls` line, as in an inventory created by `init --from`.
+    // An inventory from `init --from` has no `tls` line, which means another CA.
+    cluster.write(2, Some(""));
+    cluster.ctl("up --yes").expect(2).prints("trust only the current CA");
     cluster.write(2, None);
     cluster
         .ctl("up --yes")

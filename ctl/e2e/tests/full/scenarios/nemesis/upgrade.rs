@@ -8,10 +8,14 @@
 //! waiters and subscribers connect directly to the nodes, and so notice restarts. Pipelines and the
 //! other waiters and subscribers use only one of the gateways, so the upgrade runs once for each
 //! gateway.
+//!
+//! The inventory has no `tls` key. These gateways and clients use plaintext, and the upgrade must
+//! not lock them out.
 
 mod services;
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -22,6 +26,7 @@ use api::status::NodeStatus;
 use bytes::Bytes;
 use ctl::local;
 use ctl::verification::agreement::compare_states;
+use deploy::artifacts::certificates::Trust;
 use redis_client::Target;
 use test_support::wait::blocking::{eventually, until};
 use tokio::runtime::Runtime;
@@ -37,7 +42,7 @@ use super::fleet::SOON;
 use super::guardian::Guardian;
 use super::{DELIVERY_TIMEOUT, LIMITS, actors_had_an_effect, clients_had_an_effect, read_back};
 use crate::gateway::process::Gateway;
-use crate::lab_harness::{CommandOutput, Releases, Site};
+use crate::lab_harness::{ALLOW_PLAIN, CommandOutput, Releases, Site};
 use crate::scenarios::backup::SNAPSHOT;
 use crate::show;
 use e2e::binaries::{binary_dir, paxosctl_binary, store_versions_of, write_later_release};
@@ -231,7 +236,15 @@ struct Cluster {
 
 impl Cluster {
     fn of_older_release(site: Site) -> Cluster {
+        let inventory = site.open_inventory();
+        let text = fs::read_to_string(&inventory).unwrap();
+        fs::write(&inventory, text.replace(ALLOW_PLAIN, older_tls_line())).unwrap();
         let releases = Releases::of(site);
+        fs::write(
+            &releases.inventory,
+            fs::read_to_string(&releases.inventory).unwrap().replace(NO_TLS, ""),
+        )
+        .unwrap();
         let older = older_binaries();
         build_newer(&releases);
         let old = store_versions_of(&older.join("paxos-node"));
@@ -326,7 +339,9 @@ impl Cluster {
     /// `keys` must keep their values.
     fn restore(&self, keys: &BTreeSet<Bytes>) {
         let read = || {
-            let (mut history, target) = (History::default(), self.target());
+            let ca = Trust::of(Some(&self.new_inventory.with_extension("ca.pem"))).unwrap();
+            let target = Target { tls: Some(ca.client_config()), ..self.target() };
+            let mut history = History::default();
             let reads = verify::read_back(&mut history, keys.clone(), &target, SOON, || 0);
             let (values, unreadable) = self.runtime.block_on(reads);
             assert_eq!(unreadable, 0, "some keys cannot be read");
@@ -345,6 +360,13 @@ impl Cluster {
 
 fn older_binaries() -> PathBuf {
     std::env::var_os("UPGRADE_FROM").map_or_else(binary_dir, PathBuf::from)
+}
+
+const NO_TLS: &str = "tls = false\n";
+
+/// Returns the inventory line with which the older release serves only plaintext.
+fn older_tls_line() -> &'static str {
+    if std::env::var_os("UPGRADE_FROM").is_some() { "" } else { NO_TLS }
 }
 
 fn build_newer(releases: &Releases) {

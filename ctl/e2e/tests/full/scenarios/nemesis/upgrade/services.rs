@@ -5,8 +5,8 @@ use std::fs;
 use redis::Commands;
 use test_support::wait::blocking::until;
 
-use super::{build_newer, older_binaries};
-use crate::lab_harness::{CommandOutput, Site};
+use super::{NO_TLS, build_newer, older_binaries, older_tls_line};
+use crate::lab_harness::{ALLOW_PLAIN, CommandOutput, Site};
 use crate::scenarios::services::has_alertmanager;
 use crate::scenarios::services::inbox::Inbox;
 use crate::scenarios::services::system::System;
@@ -59,8 +59,12 @@ mod long_runs {
             installation.check("Finished", &[BUSY]);
         });
 
-        installation.await_clients([0, 0]);
-        system.ctl("up --yes").expect(0);
+        // The clients stay with the older gateway process, which must switch to TLS too.
+        system.with_queue([BUSY, BUSY], || {
+            system.ctl("up --yes --allow lockout").expect(0).prints("~ tls: allowed -> required");
+            system.ctl("rollback --yes").expect(0);
+            system.ctl("up --yes --allow undo-rollback").expect(0);
+        });
         installation.check("AllUpgraded", &[]);
         system
             .ctl("up --yes")
@@ -80,7 +84,8 @@ struct Installation {
 
 impl Installation {
     /// Installs the older release. Afterward, the inventory selects the newer node binary.
-    fn of_older_release(system: System) -> Installation {
+    fn of_older_release(mut system: System) -> Installation {
+        system.head = system.head.replace(ALLOW_PLAIN, older_tls_line());
         let (site, releases) = (system.site(), &system.releases);
         let inbox = Inbox::on(site, MONITOR);
         // Configure Alertmanager with its own file, because release 0.2 does not support
@@ -105,6 +110,8 @@ impl Installation {
 
         build_newer(releases);
         let new_release = releases.name();
+        system.head = system.head.replace(NO_TLS, "");
+        system.write_inventory(&[1, 2, 3], &services);
         Installation { system, inbox, old_release, new_release }
     }
 
