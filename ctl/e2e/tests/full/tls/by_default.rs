@@ -225,6 +225,9 @@ fn gateways_follow_new_members_a_recovery_and_a_new_ca() {
     for host in ["n1", "n2", "n4"] {
         lose_files(host);
     }
-    system.ctl("restore all.paxos --yes").expect(0).prints("the cluster has a new CA");
+    system
+        .ctl("restore all.paxos --yes --allow missing-data")
+        .expect(0)
+        .prints("the cluster has a new CA");
     assert_served("n1");
 }
