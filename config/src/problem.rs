@@ -1,5 +1,9 @@
 //! Errors and warnings in a configuration file, rendered together in the style of compiler
 //! diagnostics.
+//!
+//! Messages end up in CI logs and bug reports, and any string in a file may be a misplaced secret.
+//! [`Problems`] therefore keeps only a masked copy of the file, and a message must not quote a value
+//! that was rejected.
 
 use std::fmt;
 use std::ops::Range;
@@ -70,17 +74,28 @@ impl Problem {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problems {
     file: String,
+    /// The file's contents, as returned by [`mask`].
     text: String,
     list: Vec<Problem>,
 }
 
 impl Problems {
-    pub fn new(file: &str, text: &str, mut list: Vec<Problem>) -> Problems {
+    pub fn new(file: &str, text: &str, list: Vec<Problem>) -> Problems {
+        Problems::revealing(&[], file, text, list)
+    }
+
+    /// Like [`Problems::new`], but does not mask the `harmless` parts of `text`.
+    pub(crate) fn revealing(
+        harmless: &[Span],
+        file: &str,
+        text: &str,
+        mut list: Vec<Problem>,
+    ) -> Problems {
         // Cap the number of problems: a file from a compromised host could have a huge number of
         // syntax errors, and each one takes time to render.
         list.truncate(2 * KEPT_MAX);
         list.sort_by_key(|problem| problem.span.start);
-        Problems { file: file.to_owned(), text: text.to_owned(), list }
+        Problems { file: file.to_owned(), text: mask(text, harmless), list }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -161,7 +176,7 @@ impl Problems {
     }
 
     /// Returns the annotated source line on which `span` starts, or only its position if the line
-    /// is too long or may contain a password. Passes just that line to the renderer, which would
+    /// is too long. Passes just that line to the renderer, which would
     /// otherwise print every line between two annotations.
     fn excerpt<'a>(&'a self, span: &Span, kind: AnnotationKind, label: &'a str) -> Element<'a> {
         let before = &self.text.as_bytes()[..span.start.min(self.text.len())];
@@ -174,23 +189,49 @@ impl Problems {
             starts.find(|at| start + at >= offset).unwrap_or(line.len())
         };
         let underlined = in_line(span.start)..in_line(span.end.max(span.start));
-        if line.is_empty() || line.len() > LINE_BYTES_MAX || may_hold_password(line) {
+        if line.is_empty() || line.len() > LINE_BYTES_MAX {
             let column = 1 + line[..underlined.start].chars().count();
             return Origin::path(&self.file).line(number).char_column(column).into();
         }
+        // Omit a trailing comment, of which the mask has left nothing to read.
+        let comment =
+            line[underlined.end..].find(" #").map_or(line.len(), |at| underlined.end + at);
+        let line = &line[..line[..comment].trim_end().len().max(underlined.end)];
         let label = (!label.is_empty()).then(|| normalize_untrusted_str(label));
         let annotation = kind.span(underlined).label(label);
         Snippet::source(line).path(&self.file).line_start(number).annotation(annotation).into()
     }
 }
 
-/// Returns true if the line sets a key such as `password` or `pass`. Messages never quote such a
-/// line, because it may contain a plaintext password.
-fn may_hold_password(line: &str) -> bool {
-    let line = line.to_ascii_lowercase();
-    let is_key = |c: char| c.is_ascii_alphanumeric() || "_-\"' ".contains(c);
-    line.match_indices("pass")
-        .any(|(at, _)| line[at..].trim_start_matches(is_key).starts_with(['=', ':']))
+/// Replaces each byte with `*`, except for punctuation, the `harmless` spans, and the key or table
+/// header that starts a line. The length is unchanged, so spans remain valid.
+fn mask(text: &str, harmless: &[Span]) -> String {
+    let mut masked = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        let (key, rest) = line.split_at(leading_key_bytes(line));
+        masked += key;
+        let is_punctuation = |byte: &u8| b" \t\r\n\"'=:,#[]{}".contains(byte);
+        masked
+            .extend(rest.bytes().map(|byte| if is_punctuation(&byte) { byte.into() } else { '*' }));
+    }
+    let mut masked = masked.into_bytes();
+    for span in harmless {
+        masked[span.clone()].copy_from_slice(&text.as_bytes()[span.clone()]);
+    }
+    String::from_utf8(masked).expect("a span starts and ends at a character boundary")
+}
+
+/// Returns the length of the key or table header at the start of `line`, or 0 if there is none. This
+/// needs no parser, so it also works for a file with syntax errors.
+fn leading_key_bytes(line: &str) -> usize {
+    let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.".contains(c);
+    let is_header = line.trim_start().starts_with('[');
+    let rest = line.trim_start().trim_start_matches('[').trim_start_matches(is_name);
+    let is_key = match rest.trim_start().chars().next() {
+        None | Some(']') => is_header,
+        Some(next) => next == '=',
+    };
+    if is_key { line.len() - rest.len() } else { 0 }
 }
 
 #[cfg(test)]
@@ -204,7 +245,7 @@ mod tests {
         let twice = Problem::error(&(second..second + 4), "twice").conflict(&(0..4), "first");
         let whole_file = Problem::error(&(0..text.len()), "all lines");
         let shown = Problems::new("f", text, vec![twice, whole_file]).to_string();
-        assert!(shown.contains("name = 1") && shown.contains("name = 2"), "{shown}");
+        assert!(shown.contains("1 | name = ") && shown.contains("3 | name = "), "{shown}");
         assert!(!shown.contains("hunter2"), "{shown}");
     }
 
@@ -215,18 +256,24 @@ mod tests {
             for length in [0, 1, 2, 1_000] {
                 let problem = Problem::error(&(start..start + length), "\x1b").label("\x1b");
                 let shown = Problems::new("f", &text, vec![problem.hint("\x1b")]).to_string();
-                assert!(!shown.contains(['\x1b', '\r']) && !shown.contains("yyy"), "{shown:?}");
+                assert!(
+                    !shown.contains(['\x1b', '\r']) && shown.len() < LINE_BYTES_MAX,
+                    "{shown:?}"
+                );
             }
         }
     }
 
     #[test]
-    fn only_lines_that_set_a_password_are_hidden() {
-        for line in ["password_sha256 = [\"x\"]", "{\"Password\": \"x\"}", "a = 1, pass=\"x\""] {
-            assert!(may_hold_password(line), "{line}");
-        }
-        for line in ["clients = \"open\"  # no password; status shows it", "name = \"a\""] {
-            assert!(!may_hold_password(line), "{line}");
+    fn line_with_a_syntax_error_shows_only_its_key_and_punctuation() {
+        for (line, masked) in [
+            ("webhook = https://a.b/c?d=e", "webhook = *****:*********=*"),
+            ("  a.b = { c = 'é', d = 1 # e", "  a.b = { * = '**', * = * # *"),
+            ("[[monitoring.host]", "[[monitoring.host]"),
+            ("[cluster\nsecret\nc2VjcmV0=", "[cluster\n******\n********="),
+            (r#"["a", "b"#, r#"["*", "*"#),
+        ] {
+            assert_eq!(mask(line, &[]), masked);
         }
     }
 }

@@ -21,24 +21,38 @@ use crate::validate::{self, Parsed};
 const VALUES_MAX: usize = 1_000;
 const STRING_BYTES_MAX: usize = 4_096;
 
+/// The keys whose strings messages may quote once they have been validated: names, addresses and
+/// directories.
+const QUOTED_KEYS: [&str; 8] =
+    ["name", "address", "advertise", "deploy_dir", "data_dir", "client", "peer", "http"];
+
 #[derive(Default)]
-pub struct Findings(RefCell<Vec<Problem>>);
+pub struct Findings {
+    problems: RefCell<Vec<Problem>>,
+    /// The parts of the file that messages may quote: keys, the values of the settings that take a
+    /// number, a boolean or a keyword, and the valid values of [`QUOTED_KEYS`].
+    harmless: RefCell<Vec<Span>>,
+}
 
 impl Findings {
     /// Records a problem, unless the limit for its severity has been reached. The limit exists
     /// because the file may come from a compromised host.
     pub fn add(&self, problem: Problem) {
-        let mut kept = self.0.borrow_mut();
+        let mut kept = self.problems.borrow_mut();
         if kept.iter().filter(|other| other.severity == problem.severity).count() < KEPT_MAX {
             kept.push(problem);
         }
+    }
+
+    fn reveal(&self, span: &Span) {
+        self.harmless.borrow_mut().push(span.clone());
     }
 
     pub fn has_errors_in(&self, range: &Span) -> bool {
         let is_inside = |problem: &Problem| {
             problem.severity == Severity::Error && range.contains(&problem.span.start)
         };
-        self.0.borrow().iter().any(is_inside)
+        self.problems.borrow().iter().any(is_inside)
     }
 
     /// Returns the value and the warnings. If there is an error, returns all problems instead.
@@ -48,7 +62,12 @@ impl Findings {
         file: &str,
         text: &str,
     ) -> Result<(T, Problems), Problems> {
-        let problems = Problems::new(file, text, self.0.into_inner());
+        let problems = Problems::revealing(
+            &self.harmless.into_inner(),
+            file,
+            text,
+            self.problems.into_inner(),
+        );
         if problems.has_errors() {
             return Err(problems);
         }
@@ -77,6 +96,9 @@ impl<'a> Section<'a> {
         let section = Section { findings, content, title: title.into(), known };
         if !matches!(content.value, Value::Table(_)) {
             return section.wrong_type(&section.title, content, "a table");
+        }
+        for (key, _) in content.entries() {
+            findings.reveal(&key.span);
         }
         let value = read(&section);
         section.report_unknown_keys();
@@ -120,6 +142,9 @@ impl<'a> Section<'a> {
         if !matches!(table.value, Value::Table(_)) {
             self.wrong_type::<()>(key, table, "a table");
         }
+        for (key, _) in table.entries() {
+            self.findings.reveal(&key.span);
+        }
         table.entries()
     }
 
@@ -134,6 +159,7 @@ impl<'a> Section<'a> {
         let Value::Integer(number) = item.value else {
             return self.wrong_type(key, item, "an integer");
         };
+        self.findings.reveal(&item.span);
         if allowed.contains(&number) {
             return Some(T::try_from(number).ok().expect("`T` can hold every allowed number"));
         }
@@ -148,7 +174,10 @@ impl<'a> Section<'a> {
     pub fn boolean(&self, key: &'static str) -> Option<bool> {
         let item = self.get(key)?;
         match item.value {
-            Value::Boolean(value) => Some(value),
+            Value::Boolean(value) => {
+                self.findings.reveal(&item.span);
+                Some(value)
+            }
             _ => self.wrong_type(key, item, "true or false"),
         }
     }
@@ -157,7 +186,7 @@ impl<'a> Section<'a> {
         self.parse(key, self.get(key)?, parse)
     }
 
-    /// Reads a string of any length. It is never quoted in messages, so it may be a secret.
+    /// Reads a string of any length.
     pub(crate) fn long_text(&self, key: &'static str) -> Option<String> {
         let item = self.get(key)?;
         item.as_str().map(str::to_owned).or_else(|| self.wrong_type(key, item, "a string"))
@@ -180,10 +209,11 @@ impl<'a> Section<'a> {
         let item = self.get(key)?;
         let Some(text) = item.as_str() else { return self.wrong_type(key, item, "a string") };
         if let Some((_, value)) = T::WORDS.iter().find(|(word, _)| *word == text) {
+            self.findings.reveal(&item.span);
             return Some(*value);
         }
         let words: Vec<&str> = T::WORDS.iter().map(|(word, _)| *word).collect();
-        let problem = Problem::error(&item.span, format!("{key} cannot be {text:?}"))
+        let problem = Problem::error(&item.span, format!("{key} has an invalid value"))
             .label(format!("one of \"{}\"", words.join("\", \"")));
         self.findings.add(match nearest(text, &words) {
             Some(word) => problem.hint(format!("did you mean \"{word}\"?")),
@@ -214,7 +244,8 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Parses one string value. `name` identifies the value in error messages.
+    /// Parses one string value. `name` identifies the value in error messages. The errors of `parse`
+    /// must not quote the value, because it may be a secret.
     pub fn parse<T>(
         &self,
         name: &str,
@@ -228,10 +259,14 @@ impl<'a> Section<'a> {
             return None;
         }
         let reject = |why: String| {
-            let problem = Problem::error(&item.span, format!("{name} cannot be {text:?}"));
+            let problem = Problem::error(&item.span, format!("{name} has an invalid value"));
             self.findings.add(problem.hint(why));
         };
-        parse(text).map_err(reject).ok()
+        let value = parse(text).map_err(reject).ok()?;
+        if QUOTED_KEYS.contains(&name) {
+            self.findings.reveal(&item.span);
+        }
+        Some(value)
     }
 
     fn wrong_type<T>(&self, name: &str, item: &Spanned, expected: &str) -> Option<T> {

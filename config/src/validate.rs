@@ -1,4 +1,5 @@
-//! Parsers for single values. Each error message describes the expected format.
+//! Parsers for single values. Each error message describes the expected format, and does not quote
+//! a value that could be a secret.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -87,7 +88,7 @@ pub fn duration(text: &str) -> Parsed<Duration> {
             "h" => value * 3_600.0,
             "d" => value * 86_400.0,
             "" => return Err(format!("`{number}` has no unit: use `{text}s` or `{text}m`")),
-            _ => return Err(format!("unknown unit `{unit}`: use ms, s, m, h or d")),
+            _ => return Err("unknown unit: use ms, s, m, h or d".to_owned()),
         };
         if after.is_empty() {
             break;
@@ -124,8 +125,7 @@ impl FromStr for Cidr {
     fn from_str(text: &str) -> Parsed<Cidr> {
         let error = |reason| {
             format!(
-                "`{text}` is not a network: {reason}; use an address and a prefix, for example \
-                 10.0.0.0/8"
+                "invalid network: {reason}; use an address and a prefix, for example 10.0.0.0/8"
             )
         };
         let parts = text.split_once('/');
@@ -234,7 +234,7 @@ mod tests {
             ("10.0.0.0/", "the prefix is not a number"),
         ] {
             let error = text.parse::<Cidr>().unwrap_err();
-            let expect = format!("`{text}` is not a network: {reason}; ");
+            let expect = format!("invalid network: {reason}; ");
             assert!(error.starts_with(&expect), "{error}");
         }
     }

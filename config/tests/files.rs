@@ -63,7 +63,7 @@ fn all_preset_errors_are_reported_together() {
     error: the preset has an unknown key `elecion`
      --> mine.toml:1:1
       |
-    1 | elecion = "ballot"
+    1 | elecion = "******"
       | ^^^^^^^
       |
       = hint: did you mean `election`?
@@ -77,7 +77,7 @@ fn all_preset_errors_are_reported_together() {
     error: silence_ms must be an integer, not a string
      --> mine.toml:3:14
       |
-    3 | silence_ms = "150"
+    3 | silence_ms = "***"
       |              ^^^^^
 
     error: window_slots = -1 is out of range
@@ -173,18 +173,18 @@ fn all_node_file_errors_are_reported_together() {
       |
       = hint: start the release that wrote this file, or a newer one
 
-    error: data_dir cannot be "var/lib"
+    error: data_dir has an invalid value
      --> node.toml:5:12
       |
-    5 | data_dir = "var/lib"
+    5 | data_dir = "*******"
       |            ^^^^^^^^^
       |
       = hint: use an absolute path, starting with `/`
 
-    error: peer cannot be "localhost:7380"
+    error: peer has an invalid value
      --> node.toml:9:8
       |
-    9 | peer = "localhost:7380"
+    9 | peer = "*********:****"
       |        ^^^^^^^^^^^^^^^^
       |
       = hint: use an IP address and a port, such as "127.0.0.1:6379"
@@ -200,7 +200,7 @@ fn all_node_file_errors_are_reported_together() {
     error: stderr must be true or false, not a string
       --> node.toml:14:10
        |
-    14 | stderr = "yes"
+    14 | stderr = "***"
        |          ^^^^^
     "#);
 }
@@ -214,10 +214,10 @@ fn insecure_and_invalid_node_settings_are_rejected() {
         .replace("abcdef\"", "abcdeg\"")
         + "[security]\npeers = \"plain\"\nscrape_from = [\"10.0.0.0/40\"]\n";
     insta::assert_snapshot!(NodeConfig::parse(&text, "node.toml").unwrap_err(), @r#"
-    error: cluster_uuid cannot be "0123456789abcdef0123456789abcdeg"
+    error: cluster_uuid has an invalid value
      --> node.toml:3:16
       |
-    3 | cluster_uuid = "0123456789abcdef0123456789abcdeg"
+    3 | cluster_uuid = "********************************"
       |                ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
       |
       = hint: use 32 lowercase hex digits
@@ -248,13 +248,13 @@ fn insecure_and_invalid_node_settings_are_rejected() {
        |
        = hint: any process that can reach that port could join the cluster: set peers = "tls"
 
-    error: scrape_from cannot be "10.0.0.0/40"
+    error: scrape_from has an invalid value
       --> node.toml:14:16
        |
-    14 | scrape_from = ["10.0.0.0/40"]
+    14 | scrape_from = ["***********"]
        |                ^^^^^^^^^^^^^
        |
-       = hint: `10.0.0.0/40` is not a network: the prefix is longer than the address; use an address and a prefix, for example 10.0.0.0/8
+       = hint: invalid network: the prefix is longer than the address; use an address and a prefix, for example 10.0.0.0/8
     "#);
 }
 
@@ -279,10 +279,10 @@ fn members_are_checked_against_each_other() {
         + &member(1, "00000000000000aa", 7380)
         + &member(1, "xyz", 7381);
     insta::assert_snapshot!(Members::parse(&text, "members.toml").unwrap_err(), @r#"
-    error: http cannot be "x:0"
+    error: http has an invalid value
       --> members.toml:11:8
        |
-    11 | http = "x:0"
+    11 | http = "*:*"
        |        ^^^^^
        |
        = hint: use a host and a port, such as "10.0.0.11:7380"
@@ -313,10 +313,10 @@ fn members_are_checked_against_each_other() {
        |
        = hint: each member needs a different value
 
-    error: incarnation cannot be "xyz"
+    error: incarnation has an invalid value
       --> members.toml:16:15
        |
-    16 | incarnation = "xyz"
+    16 | incarnation = "***"
        |               ^^^^^
        |
        = hint: use 16 lowercase hex digits; `paxos-node identity` prints the value
@@ -324,12 +324,12 @@ fn members_are_checked_against_each_other() {
     error: `public_key` of n1 has a value that is already used
       --> members.toml:17:14
        |
-    17 | public_key = "0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a"
+    17 | public_key = "****************************************************************"
        |              ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
        |
       ::: members.toml:8:14
        |
-     8 | public_key = "0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a"
+     8 | public_key = "****************************************************************"
        |              ------------------------------------------------------------------ by n1
        |
        = hint: each member needs a different value
@@ -347,10 +347,10 @@ fn members_are_checked_against_each_other() {
        |
        = hint: each member needs a different value
 
-    error: http cannot be "x:0"
+    error: http has an invalid value
       --> members.toml:20:8
        |
-    20 | http = "x:0"
+    20 | http = "*:*"
        |        ^^^^^
        |
        = hint: use a host and a port, such as "10.0.0.11:7380"

@@ -27,7 +27,7 @@ impl SshAddress<'_> {
                 rest.split_once(']').ok_or("`]` is missing after the address")?;
             match after.strip_prefix(':') {
                 None if !after.is_empty() => {
-                    return Err(format!("only `:PORT` may follow `]`, not `{after}`"));
+                    return Err("only `:PORT` may follow `]`".to_owned());
                 }
                 port => (address, port),
             }
@@ -50,7 +50,7 @@ impl SshAddress<'_> {
 fn parse_port(text: &str) -> Parsed<u16> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     let port = text.parse().ok().filter(|port| is_number && *port > 0);
-    port.ok_or_else(|| format!("`{text}` is not a port number from 1 to 65535"))
+    port.ok_or_else(|| "the port must be a number from 1 to 65535".to_owned())
 }
 
 /// Formats the address in ssh's jump host syntax, which requires brackets around an IPv6 address.
@@ -92,15 +92,15 @@ mod tests {
             let error = SshAddress::parse(text).unwrap_err();
             assert!(error.contains(word), "{text:?}: {error}");
         };
-        check("[fd77::1]garbage:22", "not `garbage:22`");
+        check("[fd77::1]garbage:22", "only `:PORT` may follow");
         check("[fd77::1]22", "not `22`");
         check("[fd77::1:22", "`]` is missing");
         check("@h1", "user name is missing");
         check("ops@", "host address is missing");
         check("ops@:22", "host address is missing");
         for port in ["0", "70000", "x", "", "+22", " 22", "22 "] {
-            check(&format!("h1:{port}"), "is not a port number");
-            check(&format!("[fd77::1]:{port}"), "is not a port number");
+            check(&format!("h1:{port}"), "the port must be a number");
+            check(&format!("[fd77::1]:{port}"), "the port must be a number");
         }
     }
 }
