@@ -9,6 +9,7 @@ pub mod custom_files;
 pub mod departed;
 pub mod differences;
 pub mod facts;
+pub(crate) mod harmless;
 pub mod history;
 pub mod machine;
 pub mod preflight;

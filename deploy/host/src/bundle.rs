@@ -1,5 +1,5 @@
-//! Collects the files (*items*) that go into a `paxosctl debug bundle`. Bundles are meant to be
-//! shared, so no item contains client data. `paxosctl` removes secrets from the settings.
+//! Reads the files (*items*) that go into a `paxosctl debug bundle`. An item may contain secrets
+//! when it leaves the host: `paxosctl` filters it according to its [`Format`].
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use crate::protocol::Output;
 use crate::site::Site;
 use crate::state::State;
 use crate::{logs, node, process};
+use Format::Facts;
 use Source::{Data, Deploy, Logs, Node, Process, Settings, System, Tool};
 
 /// Timeout for each diagnostic command, so that a failing disk does not delay the rest of the
@@ -26,8 +27,9 @@ pub enum Source {
     Node(&'static str),
     /// The node's response to this admin request.
     Admin(&'static Request),
-    /// A system command with its arguments. The placeholders `DEPLOY`, `DATA` and `UNIT` stand for
-    /// the deploy directory, the data directory and the systemd unit.
+    /// A system command with its arguments. The placeholders `DEPLOY`, `DATA`, `UNIT` and
+    /// `PROPERTIES` stand for the deploy directory, the data directory, the systemd unit and
+    /// `UNIT_PROPERTIES`.
     Tool(&'static str),
     Deploy(&'static str),
     Data(&'static str),
@@ -38,34 +40,64 @@ pub enum Source {
     Logs,
 }
 
+/// What an item contains. This determines which parts of it `paxosctl` puts into the bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Counters, versions, addresses, and the names of files and processes. Included unchanged, so
+    /// a source must print no command line, environment, mount option or file content.
+    Facts,
+    /// The JSON status of a node, or a part of it.
+    Status,
+    /// The TOML settings or member list that `paxosctl` generated.
+    Settings,
+    Inventory,
+    State,
+    /// Audit log entries or the lock's holder, as one JSON object per line.
+    Audit,
+    /// The output of our binaries, or of systemd about them.
+    Log,
+    KernelLog,
+    /// Short messages from our binaries.
+    Messages,
+}
+
 /// The files in a debug bundle, each with the sources that are concatenated to produce it.
-pub const ITEMS: [(&str, &[Source]); 21] = [
-    ("status.json", &[Node("get /status")]),
-    ("metrics.txt", &[Node("get /metrics")]),
-    ("ready.txt", &[Node("get /readyz"), Node("get /healthz")]),
-    ("members.json", &[Source::Admin(&Request::ListMembers)]),
-    ("trace.log", &[Logs]),
-    ("node.out", &[Data(PREVIOUS_OUTPUT), Data(OUTPUT)]),
-    ("node.toml", &[Settings, Deploy(layout::ACCESS)]),
-    ("state.json", &[Deploy(layout::STATE)]),
-    ("members.toml", &[Deploy(layout::MEMBERS)]),
-    ("inventory.toml", &[Deploy(layout::INVENTORY)]),
-    ("audit.ndjson", &[Deploy(layout::AUDIT)]),
-    ("deploy_dir.txt", &[Tool("ls -laR DEPLOY"), Deploy(layout::LOCK)]),
-    ("data_dir.txt", &[Tool("ls -laR DATA")]),
+pub const ITEMS: [(&str, Format, &[Source]); 23] = [
+    ("status.json", Format::Status, &[Node("get /status")]),
+    ("metrics.txt", Facts, &[Node("get /metrics")]),
+    ("ready.txt", Format::Messages, &[Node("get /readyz"), Node("get /healthz")]),
+    ("members.json", Format::Status, &[Source::Admin(&Request::ListMembers)]),
+    ("trace.log", Format::Log, &[Logs]),
+    ("node.out", Format::Log, &[Data(PREVIOUS_OUTPUT), Data(OUTPUT)]),
+    ("node.toml", Format::Settings, &[Settings, Deploy(layout::ACCESS)]),
+    ("state.json", Format::State, &[Deploy(layout::STATE)]),
+    ("members.toml", Format::Settings, &[Deploy(layout::MEMBERS)]),
+    ("inventory.toml", Format::Inventory, &[Deploy(layout::INVENTORY)]),
+    ("audit.ndjson", Format::Audit, &[Deploy(layout::AUDIT)]),
+    ("lock.json", Format::Audit, &[Deploy(layout::LOCK)]),
+    ("deploy_dir.txt", Facts, &[Tool("ls -laR DEPLOY")]),
+    // Not recursive, because the backup command chooses the names in its home directory.
+    (
+        "data_dir.txt",
+        Facts,
+        &[Tool("ls -la DATA"), Tool("ls -la DATA/journal DATA/snapshots DATA/trace")],
+    ),
     (
         "disk.txt",
+        Facts,
         &[
             Tool("df -k DEPLOY DATA"),
             Tool("df -i DEPLOY DATA"),
-            System("/proc/mounts"),
+            Tool("findmnt -o TARGET,FSTYPE,VFS-OPTIONS -T DEPLOY"),
+            Tool("findmnt -o TARGET,FSTYPE,VFS-OPTIONS -T DATA"),
             System("/proc/diskstats"),
         ],
     ),
-    ("process.txt", &[Process("status"), Process("limits"), Process("io")]),
-    ("processes.txt", &[Tool("ps -eo pid,ppid,user,stat,etime,rss,comm")]),
+    ("process.txt", Facts, &[Process("status"), Process("limits"), Process("io")]),
+    ("processes.txt", Facts, &[Tool("ps -eo pid,ppid,user,stat,etime,rss,comm")]),
     (
         "machine.txt",
+        Facts,
         &[
             Tool("uname -a"),
             System("/etc/os-release"),
@@ -77,25 +109,31 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
             System("/proc/pressure/memory"),
         ],
     ),
-    ("clock.txt", &[Tool("date -u"), Tool("timedatectl"), Tool("chronyc tracking")]),
-    ("network.txt", &[Tool("ip -s address"), Tool("ss -tni"), System("/proc/net/dev")]),
-    ("kernel.log", &[Tool("dmesg")]),
+    ("clock.txt", Facts, &[Tool("date -u"), Tool("timedatectl"), Tool("chronyc tracking")]),
+    ("network.txt", Facts, &[Tool("ip -s address"), Tool("ss -tni"), System("/proc/net/dev")]),
+    ("kernel.log", Format::KernelLog, &[Tool("dmesg")]),
+    // `systemctl status` would print the backup command's arguments.
     (
         "unit.txt",
+        Facts,
         &[
-            Tool("systemctl status --no-pager UNIT"),
-            Tool("systemctl --user status --no-pager UNIT"),
-            Tool("journalctl --no-pager -n 500 -u UNIT"),
+            Tool("systemctl show -p PROPERTIES UNIT"),
+            Tool("systemctl --user show -p PROPERTIES UNIT"),
             System("/proc/1/comm"),
         ],
     ),
+    ("unit.log", Format::Log, &[Tool("journalctl --no-pager -o short-iso -n 500 -u UNIT")]),
 ];
+
+const UNIT_PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,UnitFileState,Result,NRestarts,\
+    StateChangeTimestamp,MainPID,ExecMainStatus,User,MemoryCurrent,MemoryMax,TasksCurrent,\
+    LimitNOFILE,DropInPaths,NeedDaemonReload";
 
 /// Builds the debug bundle file `name` by concatenating the output of its sources, and keeps only
 /// the end if it is too long. Fails only if every source fails, because the installed tools vary
 /// between hosts.
 pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
-    let Some((_, sources)) = ITEMS.iter().find(|(known, _)| *known == name) else {
+    let Some((.., sources)) = ITEMS.iter().find(|(known, ..)| *known == name) else {
         return fail(format!("unknown bundle item {name}"));
     };
     let mut item = Output { status: 1, ..Output::default() };
@@ -171,7 +209,11 @@ fn run_tool(site: &Site, words: &str) -> Result<Output> {
             "DEPLOY" => command.arg(&site.deploy.path),
             "DATA" => command.arg(&site.data.path),
             "UNIT" => command.arg(&unit),
-            word => command.arg(word),
+            "PROPERTIES" => command.arg(UNIT_PROPERTIES),
+            word => match word.strip_prefix("DATA/") {
+                Some(name) => command.arg(site.data.path.join(name)),
+                None => command.arg(word),
+            },
         };
     }
     account.run(|| process::run(&mut command, "", COMMAND_TIMEOUT))

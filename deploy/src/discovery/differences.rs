@@ -9,7 +9,8 @@ use paxos_host::protocol::Deployment;
 use serde::{Deserialize, Serialize};
 
 use crate::artifacts::certificates;
-use crate::role;
+use crate::discovery::harmless;
+use crate::{digest, role};
 
 /// A sanitized string that may originate from a host. It cannot forge a line of output or inject a
 /// command into a hint.
@@ -66,7 +67,7 @@ impl fmt::Display for SanitizedText {
 
 impl Values {
     /// Parses the contents of a `node.toml`. Accepts unknown keys, because a newer release may have
-    /// written the file. A corrupt file yields no values.
+    /// written the file, but hides their strings. A corrupt file yields no values.
     pub fn parse(node_toml: &str) -> Values {
         if let Some(service_values) = role::settings::named_values(node_toml) {
             let entry = |(name, value): (&str, String)| (Key::Setting(name.into()), value.into());
@@ -83,7 +84,13 @@ impl Values {
             values.insert(Key::Certificate, certificates::describe(&tls.certificate).into());
         }
         let mut add_setting = |key: String, value: &toml::Value| {
-            values.insert(Key::Setting(key.into()), value.to_string().into());
+            let text = match value.is_integer() || value.is_bool() || harmless::SETTINGS.shows(&key)
+            {
+                true => value.to_string(),
+                // The digest still lets a plan show that the value changed.
+                false => format!("(digest {:.6})", digest::of_bytes(value.to_string().as_bytes())),
+            };
+            values.insert(Key::Setting(key.into()), text.into());
         };
         for (name, value) in &settings {
             match value.as_table() {

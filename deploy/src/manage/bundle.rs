@@ -1,59 +1,126 @@
-//! Collects a support bundle of diagnostic information. Bundles are meant to be shared, so they
-//! contain no client data, private keys, passwords or password digests.
+//! Collects a debug bundle. Bundles are attached to public bug reports, so they include only what
+//! is known to be harmless. The filters run here rather than on the hosts, so they also cover the
+//! files and logs that an older release wrote.
 
-use paxos_host::bundle::ITEMS;
+mod documents;
+mod text;
+
+use hosts::{Host, Inventory};
+use paxos_host::bundle::{Format, ITEMS};
 use paxos_host::protocol::{Output, ReadItem};
 
-use crate::artifacts::certificates::hide_private_keys;
+use self::documents::{Documents, Syntax};
+use self::text::TextFilter;
+use crate::discovery::harmless;
+use crate::error::Error;
 use crate::remote::fleet::{Fleet, Member};
 
 /// Maximum total size of one host's bundle items. It is enforced here because a compromised host
 /// could ignore the per-item limit.
 const HOST_BYTES_MAX: usize = 32 << 20;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Item {
-    /// Path in the bundle, for example `n1/status.json`.
-    pub name: String,
-    pub text: String,
-    /// Why the item is missing or incomplete. `None` if the item is complete.
-    pub problem: Option<String>,
+/// The files of a bundle. Text can enter it only through a filter.
+pub struct Bundle<'a> {
+    words: TextFilter<'a>,
+    documents: Documents,
+    /// Each file's path, such as `n1/status.json`, and its contents.
+    files: Vec<(String, String)>,
+    /// Why items are missing or incomplete.
+    problems: Vec<String>,
 }
 
-impl Item {
-    /// Builds a bundle item from a diagnostic command's output. Keeps the output only if it fits in
-    /// `bytes_left`, and deducts its length from that budget.
-    fn within_budget(bytes_left: &mut usize, name: String, output: Output) -> Item {
-        let Some(left) = bytes_left.checked_sub(output.stdout.len() + output.stderr.len()) else {
-            let problem = format!("the host sent more than {} MiB in total", HOST_BYTES_MAX >> 20);
-            return Item { name, text: String::new(), problem: Some(problem) };
+impl<'a> Bundle<'a> {
+    pub fn new(inventory: &'a Inventory) -> Bundle<'a> {
+        let (words, documents) = (TextFilter::new(inventory), Documents::default());
+        Bundle { words, documents, files: Vec::new(), problems: Vec::new() }
+    }
+
+    /// Adds the items of all connected hosts, and records which hosts are unreachable.
+    pub async fn collect(&mut self, fleet: &Fleet) {
+        // Omit the causes and hints, which quote ssh's output and the operator's local paths.
+        for Error { host, headline, .. } in &fleet.unreachable {
+            self.add_problem(host.as_deref().unwrap_or("cluster"), headline);
+        }
+        let (hosts, _) = fleet.gather(async |member| Ok(read_items(&member).await)).await;
+        for (member, outputs) in hosts {
+            for ((file, ..), output) in ITEMS.iter().zip(outputs) {
+                self.add(&member.host, file, output);
+            }
+        }
+    }
+
+    /// Adds the harmless parts of the item `file`, which must be one of [`ITEMS`], or records why it
+    /// could not be read.
+    pub fn add(&mut self, host: &Host, file: &str, output: Result<Output, String>) {
+        let (_, format, _) = ITEMS.iter().find(|(name, ..)| *name == file).expect("a known item");
+        let path = format!("{}/{file}", host.name);
+        let output = match output {
+            Ok(output) => output,
+            Err(why) => return self.add_problem(&path, &why),
         };
-        *bytes_left = left;
-        let failure = || format!("exit status {}: {}", output.status, output.stderr.trim());
-        Item { name, problem: (output.status != 0).then(failure), text: output.stdout }
+        if output.status != 0 {
+            self.add_problem(&path, &format!("exit status {}: {}", output.status, output.stderr));
+        }
+        match self.filter(*format, &output.stdout) {
+            Some(text) => self.files.push((path, text)),
+            None => self.add_problem(&path, "omitted, because it has a syntax error"),
+        }
+    }
+
+    /// Returns the harmless parts of an item, or `None` if it cannot be parsed.
+    fn filter(&mut self, format: Format, text: &str) -> Option<String> {
+        let words = &self.words;
+        let mut document =
+            |syntax, allowlist| self.documents.filter(text, syntax, allowlist, words);
+        match format {
+            _ if text.is_empty() => Some(String::new()),
+            Format::Facts => Some(text.to_owned()),
+            Format::Status => document(Syntax::Json, &harmless::STATUS),
+            Format::State => document(Syntax::Json, &harmless::STATE),
+            Format::Settings => document(Syntax::Toml, &harmless::SETTINGS),
+            Format::Inventory => document(Syntax::TomlOrJson, &harmless::INVENTORY),
+            Format::Audit => document(Syntax::JsonLines, &harmless::AUDIT),
+            Format::Log => Some(words.log(text)),
+            Format::KernelLog => Some(words.kernel_log(text)),
+            Format::Messages => Some(text.lines().map(|line| words.message(line) + "\n").collect()),
+        }
+    }
+
+    /// Records the first line of `why`. Further lines may quote a file.
+    fn add_problem(&mut self, subject: &str, why: &str) {
+        let why = self.words.message(why);
+        self.problems.push(format!("{subject}: {why}"));
+    }
+
+    pub fn problems(&self) -> &[String] {
+        &self.problems
+    }
+
+    /// Returns the path and the contents of each file, including `PROBLEMS.txt`.
+    pub fn into_files(mut self) -> Vec<(String, String)> {
+        self.files.push(("PROBLEMS.txt".to_owned(), self.problems.join("\n") + "\n"));
+        self.files
     }
 }
 
-pub async fn collect(fleet: &Fleet) -> Vec<Item> {
-    let (hosts, _) = fleet.gather(async |member| Ok(collect_one(&member).await)).await;
-    hosts.into_iter().flat_map(|(_, items)| items).collect()
-}
-
-/// Reads all bundle items from one host. An item that cannot be read contains the error instead of
-/// its contents.
-async fn collect_one(member: &Member) -> Vec<Item> {
-    let (mut items, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
-    for (file, _) in ITEMS {
-        let name = format!("{}/{file}", member.host.name);
-        items.push(match member.call("read this item", ReadItem(file.to_owned())).await {
-            Ok(mut output) => {
-                output.stdout = hide_private_keys(&output.stdout);
-                Item::within_budget(&mut bytes_left, name, output)
-            }
-            Err(error) => Item { name, text: String::new(), problem: Some(error.to_string()) },
+/// Reads all [`ITEMS`] from one host, in order.
+async fn read_items(member: &Member) -> Vec<Result<Output, String>> {
+    let (mut outputs, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
+    for (file, ..) in ITEMS {
+        outputs.push(match member.call("read this item", ReadItem(file.to_owned())).await {
+            Ok(output) => within_budget(&mut bytes_left, output),
+            Err(error) => Err(error.to_string()),
         });
     }
-    items
+    outputs
+}
+
+/// Returns `output` if it fits in `bytes_left`, and deducts its length from that budget.
+fn within_budget(bytes_left: &mut usize, output: Output) -> Result<Output, String> {
+    let left = bytes_left.checked_sub(output.stdout.len() + output.stderr.len());
+    *bytes_left =
+        left.ok_or(format!("the host sent more than {} MiB in total", HOST_BYTES_MAX >> 20))?;
+    Ok(output)
 }
 
 #[cfg(test)]
@@ -64,9 +131,8 @@ mod tests {
     fn items_from_one_host_share_a_size_limit() {
         let output = Output { status: 0, stdout: "abc".to_owned(), stderr: "de".to_owned() };
         let mut bytes_left = 9;
-        let items =
-            [(); 2].map(|()| Item::within_budget(&mut bytes_left, String::new(), output.clone()));
-        assert_eq!((&*items[0].text, &items[0].problem), ("abc", &None));
-        assert!(items[1].text.is_empty() && items[1].problem.is_some());
+        let [first, second] = [(); 2].map(|()| within_budget(&mut bytes_left, output.clone()));
+        assert_eq!(first.unwrap().stdout, "abc");
+        assert!(second.is_err());
     }
 }

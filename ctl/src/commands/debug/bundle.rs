@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::format::size;
-use deploy::manage::bundle::{self, Item};
+use deploy::manage::bundle::Bundle;
+use deploy::protocol::Output;
 use deploy::remote::route::{Port, Routes};
 use hosts::Host;
 use serde_json::json;
@@ -18,8 +19,11 @@ use crate::job::Context;
 
 /// Collect status, metrics, logs, settings and host details from all nodes into one archive.
 ///
-/// The archive contains no client data, keys or passwords. Unreachable hosts do not stop the
-/// command: PROBLEMS.txt in the archive lists everything that is missing.
+/// The archive includes only values that are known to be harmless, such as numbers, addresses,
+/// directories and the names of hosts and accounts. All others are replaced by <hidden>.
+///
+/// Unreachable hosts do not stop the command: PROBLEMS.txt in the archive lists everything that is
+/// missing.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Archive file to write [default: a file in the current directory].
@@ -36,24 +40,24 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let directory = format!("{}-debug-{stamp}", inventory.cluster.name);
     let path = file.unwrap_or_else(|| PathBuf::from(format!("{directory}.tar")));
     let fleet = cluster::connect_selected(context, &inventory).await?;
-    let mut items = bundle::collect(&fleet).await;
+    let mut bundle = Bundle::new(&inventory);
+    bundle.collect(&fleet).await;
     let hosts_without_ssh = hosts.iter().filter(|host| fleet.member(host.id).is_none());
     let routes = Routes::find(&inventory, Port::Http).await;
     for host in hosts_without_ssh {
-        items.extend(fetch_endpoints(host, &routes).await);
+        add_endpoints(&mut bundle, host, &routes).await;
     }
-    let mut problems: Vec<String> =
-        fleet.unreachable.iter().map(|error| context.ui.describe(error)).collect();
-    let problem = |item: &Item| Some(format!("{}: {}", item.name, item.problem.as_ref()?));
-    problems.extend(items.iter().filter_map(problem));
-    let text = problems.join("\n") + "\n";
-    items.push(Item { name: "PROBLEMS.txt".to_owned(), text, problem: None });
-    let archive = tar(&directory, &items).map_err(file_error("write", &path))?;
+    // The operator also gets the causes and hints of ssh errors, which the archive omits.
+    let ssh_errors = fleet.unreachable.iter().map(|error| context.ui.describe(error));
+    let item_problems = bundle.problems()[fleet.unreachable.len()..].iter().cloned();
+    let problems = Vec::from_iter(ssh_errors.chain(item_problems));
+    let files = bundle.into_files();
+    let archive = tar(&directory, &files).map_err(file_error("write", &path))?;
     // Make the archive readable only by this user, because it describes the machines in detail.
     let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
     let written = created.and_then(|mut file| file.write_all(&archive));
     written.map_err(file_error("write", &path))?;
-    let (count, bytes) = (items.len(), archive.len());
+    let (count, bytes) = (files.len(), archive.len());
     let json = json!({ "file": path, "items": count, "bytes": bytes, "problems": problems });
     if context.print_json(json) {
         return Ok(());
@@ -68,29 +72,26 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Fetches a node's status and metrics over HTTP. Used for hosts that are unreachable by ssh.
-async fn fetch_endpoints(host: &Host, routes: &Routes) -> Vec<Item> {
-    let mut items = Vec::new();
-    for (name, endpoint) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
-        let response = monitoring::http::get(&routes.to(host), endpoint, HTTP_TIMEOUT).await;
-        let (text, problem) = match response {
-            Ok(response) if response.code == 200 => (response.text, None),
-            Ok(response) => {
-                (response.text, Some(format!("the node responded with HTTP {}", response.code)))
+/// Adds a node's status and metrics, fetched over HTTP. Used for hosts that are unreachable by ssh.
+async fn add_endpoints(bundle: &mut Bundle<'_>, host: &Host, routes: &Routes) {
+    for (file, endpoint) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
+        let output = match monitoring::http::get(&routes.to(host), endpoint, HTTP_TIMEOUT).await {
+            Ok(response) if response.code == 200 => {
+                Ok(Output { stdout: response.text, ..Output::default() })
             }
-            Err(error) => (String::new(), Some(error.to_string())),
+            Ok(response) => Err(format!("the node responded with HTTP {}", response.code)),
+            Err(error) => Err(error.to_string()),
         };
-        items.push(Item { name: format!("{}/{name}", host.name), text, problem });
+        bundle.add(host, file, output);
     }
-    items
 }
 
-/// Returns a tar archive with one file per item under `directory`. The files are readable only by
+/// Returns a tar archive with the `files` (path and contents) under `directory`. The files are readable only by
 /// their owner.
-fn tar(directory: &str, items: &[Item]) -> io::Result<Vec<u8>> {
+fn tar(directory: &str, files: &[(String, String)]) -> io::Result<Vec<u8>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut archive = tar::Builder::new(Vec::new());
-    for Item { name, text, .. } in items {
+    for (name, text) in files {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Regular);
         header.set_mode(0o600);
@@ -111,10 +112,9 @@ mod tests {
 
     #[test]
     fn archive_can_be_read_by_tar() {
-        let item = |name: &str, text: String| Item { name: name.into(), text, problem: None };
         // Test a name that does not fit in the 100-byte name field of a tar header.
         let long_name = "b".repeat(120);
-        let items = [item("n1/a.txt", "x".repeat(513)), item(&long_name, String::new())];
+        let items = [("n1/a.txt".to_owned(), "x".repeat(513)), (long_name.clone(), String::new())];
         let mut command = Command::new("tar");
         command.args(["-tvf", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut tar_process = command.spawn().unwrap();

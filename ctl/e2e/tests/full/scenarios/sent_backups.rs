@@ -201,7 +201,10 @@ impl<'a> Operator<'a> {
                     .is_ok_and(|line| line.contains("999"))
             })
         });
-        self.sh("paxosctl debug bundle b.tar; tar xOf b.tar").expect(0).prints(reason);
+        self.sh("paxosctl debug bundle b.tar; tar xOf b.tar")
+            .expect(0)
+            .prints("command_failed")
+            .never_prints(reason);
 
         self.site.crash_node("n1");
         until("the failure is known after a restart", || {
