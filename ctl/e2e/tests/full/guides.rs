@@ -218,6 +218,78 @@ fn scripts_that_create_a_cluster_are_tested_in_their_order() {
     }
 }
 
+/// Returns whether a shell command has a password in an argument or in an assignment. Other accounts
+/// can see arguments, and the shell saves both in its history.
+fn has_password(command: &str) -> bool {
+    let words = Vec::from_iter(command.split_whitespace());
+    let is_program =
+        |word: &str| word.chars().all(|c| c.is_ascii_lowercase() || "-_./".contains(c));
+    let is_secret = |name: &str| {
+        let is_variable = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+        is_variable && ["PASSWORD", "AUTH", "SECRET", "TOKEN"].iter().any(|it| name.contains(it))
+    };
+    let assigns_secret = |word: &&str| {
+        word.split_once('=').is_some_and(|(name, value)| {
+            let is_literal = !value.trim_start_matches('"').starts_with('$');
+            is_literal
+                && (is_secret(name)
+                    || (!name.contains(char::is_lowercase) && value.contains("PASSWORD")))
+        })
+    };
+    let is_redis_tool = words.iter().any(|it| it.ends_with("-cli") || it.ends_with("-benchmark"));
+    let is_password = |word: &&str| {
+        let userinfo = word.split_once("://").and_then(|(_, rest)| rest.split_once('@'));
+        userinfo
+            .is_some_and(|(userinfo, _)| userinfo.contains(':') || userinfo.contains("PASSWORD"))
+            || ["--pass", "--password", "--requirepass"]
+                .contains(&word.split('=').next().unwrap_or(word))
+            || (is_redis_tool && ["-a", "AUTH"].contains(word))
+            || (words[0] != "read" && words[0] != "export" && word.contains("PASSWORD"))
+    };
+    match words[..] {
+        [] | [_, "=", ..] | ["new", ..] => false,
+        [first, ..] => {
+            words.iter().any(assigns_secret)
+                || (is_program(first) && words[1..].iter().any(is_password))
+        }
+    }
+}
+
+/// Covers the `sh` blocks of all Markdown files, and the code that guides, help texts and hints quote
+/// in backticks.
+#[test]
+fn no_guide_help_text_or_hint_puts_a_password_on_a_command_line() {
+    for wrong in [
+        "redis-cli -h n1 -a secret GET k",
+        "celery -b redis://:secret@n1 worker",
+        "REDIS_URL=redis://:PASSWORD@n1 sidekiq",
+        "export PAXOS_USER=app PAXOS_PASSWORD=…",
+        "client --auth \"$PASSWORD\"",
+    ] {
+        assert!(has_password(wrong), "{wrong}");
+    }
+    let mut commands = commands();
+    let listed = Command::new("git").arg("ls-files").current_dir(checkout()).output().unwrap();
+    for path in
+        String::from_utf8(listed.stdout).unwrap().lines().filter(|it| !it.contains("/tests/"))
+    {
+        let Ok(text) = std::fs::read_to_string(checkout().join(path)) else { continue };
+        let quoted = text.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
+        commands.extend(quoted.flat_map(parts));
+        // A help text puts an example on a line of its own.
+        let help = text.lines().filter_map(|line| line.trim().strip_prefix("/// "));
+        commands.extend(
+            help.filter(|line| line.starts_with("paxosctl ") || line.starts_with("redis-"))
+                .flat_map(parts),
+        );
+        if path.ends_with(".md") {
+            commands.extend(Guide { path: path.into(), text }.scripts().flatten());
+        }
+    }
+    let wrong = Vec::from_iter(commands.iter().filter(|command| has_password(command)));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
 #[test]
 fn inventory_in_the_readme_is_valid() {
     let readme = Guide::read(checkout().join("README.md"));

@@ -205,11 +205,13 @@ fn run_guide_examples(site: &Site, password: &str) {
     let guide = guide.replace("10.0.0.11", &site.address("n1"));
     let guide = guide.replace("10.0.0.12", &site.address("n2"));
     let set = guide.lines().find(|line| line.starts_with("redis-cli ")).expect("a redis-cli line");
+    let set = &format!("echo {password} | {set}");
     let (_, get) = guide.split_once("```python\n").expect("a Python snippet");
     let (get, _) = get.split_once("```").expect("a closing fence");
 
     let (Some(python), true) = (python(), has_redis_cli()) else { return };
-    for (interpreter, command, expected) in [("sh", set, "OK\n"), (python, get, "hello\n")] {
+    for (interpreter, command, expected) in [("sh", set.as_str(), "OK\n"), (python, get, "hello\n")]
+    {
         let output = Command::new(interpreter).args(["-c", command]).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{command}: {output:?}");
     }
