@@ -41,6 +41,7 @@ mod quickstart;
 mod run;
 mod scenarios;
 mod scrub;
+mod secrets;
 mod shared_checkout;
 mod skips;
 mod small_machines;

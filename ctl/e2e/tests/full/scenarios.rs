@@ -32,7 +32,7 @@ mod root_logins;
 mod safety_net;
 mod sent_backups;
 mod service;
-mod services;
+pub(crate) mod services;
 mod short_outages;
 mod skip;
 mod slow_link;

@@ -6,7 +6,7 @@ mod changes;
 mod custom_files;
 pub(super) mod inbox;
 mod long_runs;
-pub(super) mod system;
+pub(crate) mod system;
 mod upgrades;
 
 use std::fs;
@@ -30,7 +30,7 @@ fn whole_system_runs_from_one_inventory_with_systemd() {
 }
 
 /// Returns whether Alertmanager is installed. If not, reports the test as skipped.
-pub(super) fn has_alertmanager() -> bool {
+pub(crate) fn has_alertmanager() -> bool {
     let is_installed = Command::new("prometheus-alertmanager").arg("--version").output().is_ok();
     if !is_installed {
         skipped("Alertmanager is not installed (Debian: prometheus-alertmanager)");
