@@ -93,7 +93,7 @@ mod tests {
             assert!(error.contains(word), "{text:?}: {error}");
         };
         check("[fd77::1]garbage:22", "only `:PORT` may follow");
-        check("[fd77::1]22", "not `22`");
+        check("[fd77::1]22", "only `:PORT` may follow");
         check("[fd77::1:22", "`]` is missing");
         check("@h1", "user name is missing");
         check("ops@", "host address is missing");
