@@ -30,7 +30,7 @@ pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>>
     let differs = changes_environment || installed.settings != Some(settings_digest);
     Ok(differs.then(|| Step::SetUpBackups {
         every: duration(backup.every.as_millis() as u64),
-        send: backup.send.clone(),
+        executable: backup.send[0].clone(),
         changes_environment,
     }))
 }

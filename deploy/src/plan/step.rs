@@ -106,8 +106,8 @@ pub enum Step {
     /// Send a test backup with the new settings from the first host that has this step. If it
     /// fails, the other hosts keep their previous settings.
     TryBackup,
-    /// Write the host's backup settings.
-    SetUpBackups { every: String, send: Vec<String>, changes_environment: bool },
+    /// Write the host's backup settings. Plans omit the command's arguments, which may be secret.
+    SetUpBackups { every: String, executable: String, changes_environment: bool },
     /// Remove the backup settings and their secrets.
     StopBackups,
     /// Write a marker to all hosts before any data is deleted. `up` refuses to run while a marker
@@ -344,9 +344,9 @@ impl Step {
                 "test the backup settings",
                 "send a test backup now from the first of these hosts",
             ),
-            Step::SetUpBackups { every, send, changes_environment } => {
+            Step::SetUpBackups { every, executable, changes_environment } => {
                 let variables = if *changes_environment { ", with new variables" } else { "" };
-                let text = format!("send a backup every {every}{variables}: {}", send.join(" "));
+                let text = format!("send a backup every {every}{variables}: {executable}");
                 describe(Update, "set up backups", &text)
             }
             Step::StopBackups => describe(Remove, "disable backups", "send no more backups"),

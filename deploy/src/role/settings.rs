@@ -62,7 +62,7 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
 pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     let target = |host: &Host| scrape_target(host, host.http_endpoint());
     let parse_url = |url: &String| {
-        let headline = format!("cannot use {url:?} in `alertmanagers`");
+        let headline = "`alertmanagers` has an invalid URL";
         url.parse().map_err(|why: String| Error::usage(headline).because(why))
     };
     let access = match host.monitor() {
@@ -165,10 +165,11 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
     values.extend(
         mail.map(|Mail { to, server, .. }| ("alerts.mail", format!("{to} through {server}"))),
     );
-    values.push((
-        "alertmanagers",
-        Vec::from_iter(access.alertmanagers.iter().map(|it| it.url(""))).join(", "),
-    ));
+    let alertmanagers = access.alertmanagers.iter().map(|it| match it.url("") {
+        url if url == redact_urls(&url) => url,
+        url => without_secret(&Setting::Literal(url)),
+    });
+    values.push(("alertmanagers", Vec::from_iter(alertmanagers).join(", ")));
     values.push((
         "gateways",
         Vec::from_iter(access.gateways.into_iter().map(|it| it.node)).join(", "),
