@@ -31,7 +31,7 @@ pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};
 pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
 pub use store_versions::{Marker, StoreVersions};
-pub use tls::{ClientTls, hide_private_keys};
+pub use tls::ClientTls;
 
 /// The Unix socket for clients, in a gateway's data directory.
 pub const GATEWAY_SOCKET: &str = "redis.sock";

@@ -10,7 +10,7 @@ use crate::node::{
 use crate::problem::{NOWHERE, Problem, Problems};
 use crate::reader::{Findings, Section};
 use crate::spanned::{self, Spanned};
-use crate::tls::{ClientTls, hide_private_keys};
+use crate::tls::ClientTls;
 use crate::validate;
 
 /// The hint for a file whose format is newer than this binary supports.
@@ -71,15 +71,13 @@ fn parse<T>(
     read: impl FnOnce(&Section<'_>) -> Option<T>,
     check: impl FnOnce(&T, &Spanned, &Findings),
 ) -> Result<T, Problems> {
-    // Messages quote source lines, so mask private keys first.
-    let masked_text = &hide_private_keys(text);
-    let root = spanned::parse(text).map_err(|errors| Problems::new(origin, masked_text, errors))?;
+    let root = spanned::parse(text).map_err(|errors| Problems::new(origin, text, errors))?;
     let findings = Findings::default();
     let value = Section::read(title, &root, &findings, read).flatten();
     if let Some(value) = &value {
         check(value, &root, &findings);
     }
-    findings.into_result(value, origin, masked_text).map(|(value, _)| value)
+    findings.into_result(value, origin, text).map(|(value, _)| value)
 }
 
 fn node(root: &Section<'_>) -> Option<NodeConfig> {

@@ -44,24 +44,6 @@ impl fmt::Debug for ClientTls {
     }
 }
 
-/// Masks every PEM private key by replacing its base64 characters with `*`. The length is
-/// unchanged, so spans remain valid. A key is masked even if its END line is missing.
-pub fn hide_private_keys(text: &str) -> String {
-    let mut hidden = String::with_capacity(text.len());
-    let mut is_key = false;
-    // Split at the five dashes that enclose each PEM label, such as `BEGIN RSA PRIVATE KEY`.
-    for part in text.split_inclusive("-----") {
-        if is_key {
-            hidden +=
-                &part.replace(|it: char| it.is_ascii_alphanumeric() || "+/".contains(it), "*");
-        } else {
-            hidden += part;
-        }
-        is_key = part.starts_with("BEGIN ") && part.ends_with("PRIVATE KEY-----");
-    }
-    hidden
-}
-
 #[cfg(test)]
 mod tests {
     use crate::NodeConfig;

@@ -9,13 +9,15 @@ use crate::risks::risks_of_up;
 use crate::world::{UUID, World, assert_plan_rejected, configure, text};
 use certificate::Chain;
 use deploy::artifacts::backup_file::BackupFile;
-use deploy::artifacts::certificates::{Authority, Pair, Trust, hide_private_keys, installed};
+use deploy::artifacts::certificates::{Authority, Pair, Trust, installed};
 use deploy::artifacts::render;
 use deploy::discovery::certificate_findings::{findings, needs_initial_ca};
 use deploy::discovery::history::Author;
 use deploy::discovery::preflight::Outcome;
+use deploy::manage::bundle::Bundle;
 use deploy::plan::RiskKind::{LessSecurity, Lockout};
 use deploy::plan::{self, DesiredState, Plan, Step};
+use deploy::protocol::Output;
 use hosts::{Certificates, Tls};
 use tempfile::TempDir;
 
@@ -144,8 +146,12 @@ fn private_key_is_in_no_plan_history_or_bundle() {
     let plan = site.up("ann");
     let (node_toml, found) = (&plan.hosts[0].node_toml, &site.world.facts[&1]);
     let json = serde_json::to_string(&(&plan, plan.named_changes(), found)).unwrap();
-    let shown = [text(&plan), json, found.history.to_json(), format!("{found:?}")].concat()
-        + &hide_private_keys(node_toml);
+    let mut bundle = Bundle::new(&site.world.inventory);
+    let item = Output { stdout: node_toml.clone(), ..Output::default() };
+    bundle.add(&site.world.inventory.hosts[0], "node.toml", Ok(item));
+    let bundle = String::from_iter(bundle.into_files().into_iter().map(|(_, text)| text));
+    assert!(bundle.contains("BEGIN CERTIFICATE"), "{bundle}");
+    let shown = [text(&plan), json, found.history.to_json(), format!("{found:?}"), bundle].concat();
     assert!(shown.contains("~ certificate: not set -> expires 2"), "{shown}");
     for line in installed(node_toml).unwrap().key.lines().filter(|line| !line.starts_with('-')) {
         assert!(!shown.contains(&line[..20]), "{shown}");

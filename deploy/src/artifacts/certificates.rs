@@ -29,7 +29,6 @@ use crate::error::{Error, Result};
 pub use authority::Authority;
 pub use automatic::AutomaticCa;
 pub use certificate::{explain_io, only_certificates};
-pub use config::hide_private_keys;
 pub use external::{ExternalTls, HandshakeFailure};
 pub use trust::Trust;
 

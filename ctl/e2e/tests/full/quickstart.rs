@@ -86,7 +86,9 @@ fn new_operator_has_a_cluster_within_five_minutes() {
 
     let seeds = ["n1", "n2", "n3"].map(|host| format!("{}:6379", site.address(host))).join(" ");
     let added = site.ctl(inventory, &["user", "add", "app"]).expect(0);
-    let password = added.prints(&format!("`paxosctl gateway {seeds}`")).stdout.trim().to_owned();
+    let ca = site.path("mine.ca.pem");
+    let hint = format!("`paxosctl gateway {seeds} --ca {}`", ca.display());
+    let password = added.prints(&hint).stdout.trim().to_owned();
     assert_eq!(password.len(), 64, "a password of 256 bits");
 
     // `paxosctl status` must report a healthy cluster that can lose one more node.
@@ -202,6 +204,7 @@ fn run_guide_examples(site: &Site, password: &str) {
     let guide =
         fs::read_to_string(checkout().join("deploy/operations/start-a-cluster.md")).unwrap();
     let guide = guide.replace("PASSWORD", password);
+    let guide = guide.replace("mine.ca.pem", site.path("mine.ca.pem").to_str().unwrap());
     let guide = guide.replace("10.0.0.11", &site.address("n1"));
     let guide = guide.replace("10.0.0.12", &site.address("n2"));
     let set = guide.lines().find(|line| line.starts_with("redis-cli ")).expect("a redis-cli line");
@@ -225,7 +228,8 @@ fn redis_cli(site: &Site, host: &str, password: &str, command: &[&str], expect: 
     }
     let mut cli = Command::new("redis-cli");
     cli.env("REDISCLI_AUTH", password)
-        .args(["--user", "app", "-h", &site.address(host)])
+        .args(["--user", "app", "-h", &site.address(host), "--tls", "--cacert"])
+        .arg(site.path("mine.ca.pem"))
         .args(command);
     eventually(&format!("{command:?} returns {expect}"), || {
         let output = cli.output().unwrap();
