@@ -1,6 +1,7 @@
 //! A minimal HTTP client that opens one connection per request. Nodes and gateways serve their
-//! endpoints with [`server`].
+//! endpoints with [`server`], and restrict them with [`access`].
 
+pub mod access;
 pub mod server;
 
 use std::io::{self, ErrorKind};

@@ -3,6 +3,7 @@
 //!
 //! Other releases read all of these types, so only add fields, and give each a default.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -126,6 +127,26 @@ pub struct Access {
     pub alertmanagers: Vec<Alertmanager>,
     #[serde(skip_serializing_if = "Receivers::is_empty")]
     pub receivers: Receivers,
+    #[serde(skip_serializing_if = "HttpAccess::is_empty")]
+    pub http: HttpAccess,
+}
+
+/// Who may read a gateway's status and metrics. If empty, only loopback addresses may.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HttpAccess {
+    /// The inventory's setting, including the monitor's address.
+    pub scrape_from: Vec<String>,
+    /// The names or IP addresses of the members' machines, and of the gateway's own.
+    pub hosts: BTreeSet<String>,
+    /// Other names of the gateway that a request may use.
+    pub aliases: BTreeSet<String>,
+}
+
+impl HttpAccess {
+    fn is_empty(&self) -> bool {
+        *self == HttpAccess::default()
+    }
 }
 
 impl Access {

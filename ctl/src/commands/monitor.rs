@@ -2,6 +2,7 @@
 //! operator's own Prometheus and Grafana.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -256,11 +257,21 @@ async fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
         } else {
             // Prometheus does not read the ssh configuration.
             let ssh = SshAddress { user: None, address: &host.address, port: None };
-            resolve_alias(ssh).await.unwrap_or_else(|| host.address.clone())
+            match resolve_alias(ssh).await {
+                Some(name) if name != host.advertise => ip_address_of(&name).await.unwrap_or(name),
+                Some(name) => name,
+                None => host.address.clone(),
+            }
         };
         targets.push(scrape_target(host, hosts::endpoint(&address, host.http_port)));
     }
     monitor::gateways_file(&inventory.cluster.name, &targets)
+}
+
+/// Resolves a name that is not in the inventory, because a gateway rejects requests that use it.
+async fn ip_address_of(name: &str) -> Option<String> {
+    let addresses = tokio::net::lookup_host((name, 0)).await.ok()?;
+    Some(addresses.min_by_key(SocketAddr::is_ipv6)?.ip().to_string())
 }
 
 /// Updates the target lists that `monitor render` has written for this cluster to the default

@@ -8,7 +8,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use api::format::{duration, mebibytes};
 use api::receivers::{Mail, Receivers, Setting, redact_urls};
 use api::service::{
-    Access, ComponentSettings, GatewaySettings, Kind, MonitorSettings, ScrapeTarget, Settings,
+    Access, ComponentSettings, GatewaySettings, HttpAccess, Kind, MonitorSettings, ScrapeTarget,
+    Settings,
 };
 use hosts::{Host, Inventory, Monitor, Role, RoleSettings};
 use serde::Serialize;
@@ -57,8 +58,9 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
     }
 }
 
-/// Builds a gateway's or monitor's `access.toml` settings: the addresses that it connects to. Fails
-/// if the CA file cannot be read or an Alertmanager URL is invalid.
+/// Builds a gateway's or monitor's `access.toml` settings: the addresses that it connects to, and
+/// who may read its endpoints. Fails if the CA file cannot be read or an Alertmanager URL is
+/// invalid.
 pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     let target = |host: &Host| scrape_target(host, host.http_endpoint());
     let parse_url = |url: &String| {
@@ -74,6 +76,7 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
             ..Access::default()
         },
         None => Access {
+            http: http_access(inventory, host),
             seeds: inventory.hosts.iter().map(Host::client_endpoint).collect(),
             has_tls: inventory.tls.is_some(),
             ca: read_ca(inventory)?,
@@ -81,6 +84,17 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
         },
     };
     with_revision(access)
+}
+
+fn http_access(inventory: &Inventory, gateway: &Host) -> HttpAccess {
+    let machines = inventory.hosts.iter().chain([gateway]);
+    // A name with a dot may be someone else's domain, because operators can choose any name.
+    let name = Some(&gateway.name).filter(|name| !name.contains('.'));
+    HttpAccess {
+        scrape_from: inventory.security.scrape_from.clone(),
+        hosts: machines.map(|host| host.advertise.clone()).collect(),
+        aliases: name.into_iter().chain([&gateway.address]).cloned().collect(),
+    }
 }
 
 /// Returns a monitor's `access.toml` with the inventory's scrape targets and the alert destinations

@@ -70,8 +70,9 @@ pub fn start_at(
     let mut endpoints = None;
     if let Some(http) = options.http {
         let metrics = Arc::clone(&metrics);
+        // These endpoints expose only numbers, so they are open to whoever can reach the address.
         let served = os::listen(http).and_then(|port| {
-            Endpoints::serve(port, move |path| endpoints::respond(path, &metrics))
+            Endpoints::serve(port, None, move |path| endpoints::respond(path, &metrics))
         });
         endpoints = Some(served.map_err(|error| StartError::Http(http, error))?);
     }

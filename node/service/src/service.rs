@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use api::service::{Access, Settings, Status};
+use api::service::{Access, HttpAccess, Settings, Status};
 use gateway::Endpoints;
+use monitoring::http::access::ScrapeFrom;
 use monitoring::http::server::HttpResponse;
 use monitoring::logging::LogLimiter;
 use tokio::signal::unix::{SignalKind, signal};
@@ -78,7 +79,9 @@ pub(crate) async fn run<S: Service>(
         }
         _ => other_endpoints(path),
     };
-    let serve = |port| Endpoints::serve(port, handler.clone());
+    let scrape_from = ScrapeFrom::default();
+    restrict_endpoints(&scrape_from, &access.http)?;
+    let serve = |port| Endpoints::serve(port, Some(scrape_from.clone()), handler.clone());
     let mut endpoints = None;
     service.update_endpoints(&mut endpoints, settings.http, serve)?;
     let limiter = LogLimiter::default();
@@ -99,7 +102,7 @@ pub(crate) async fn run<S: Service>(
             _ = drain.recv() => service.drain(),
             () = tokio::time::sleep(S::POLL_INTERVAL) => {}
         }
-        if let Err(error) = reload(&mut service, access_file, &mut access) {
+        if let Err(error) = reload(&mut service, &scrape_from, access_file, &mut access) {
             limiter.log(String::new(), |more| {
                 tracing::warn!("keeping the previous settings: {error:#}{more}")
             });
@@ -109,9 +112,21 @@ pub(crate) async fn run<S: Service>(
     service.stop().await
 }
 
-fn reload(service: &mut impl Service, path: &Path, access: &mut Access) -> Result<()> {
+fn restrict_endpoints(scrape_from: &ScrapeFrom, access: &HttpAccess) -> Result<()> {
+    scrape_from.set(&access.scrape_from)?;
+    scrape_from.set_hosts(access.hosts.clone(), access.aliases.clone());
+    Ok(())
+}
+
+fn reload(
+    service: &mut impl Service,
+    scrape_from: &ScrapeFrom,
+    path: &Path,
+    access: &mut Access,
+) -> Result<()> {
     let found = read_access(path)?;
     if found.revision != access.revision {
+        restrict_endpoints(scrape_from, &found.http)?;
         service.apply_access(&found)?;
         tracing::info!(revision = found.revision, "reloaded the cluster's addresses");
         *access = found;

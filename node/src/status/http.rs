@@ -15,12 +15,12 @@ mod pages;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::status::Member;
-use config::validate::Cidr;
 use monitoring::graphs::Recorder;
+pub use monitoring::http::access::ScrapeFrom;
 use monitoring::http::server::{self, HEADER_BYTES_MAX, HttpResponse, Request, SEND_TIMEOUT};
 use monitoring::timeline::History;
 use tokio::net::TcpListener;
@@ -36,26 +36,6 @@ const CONNECTIONS_MAX: usize = 64;
 /// Like `CONNECTIONS_MAX`, for unknown addresses. The limit is separate so that their connections
 /// cannot evict Prometheus's.
 const UNAUTHENTICATED_MAX: usize = 32;
-
-/// The networks in the `scrape_from` setting. Clones share the list, so a settings reload reaches
-/// the HTTP thread.
-#[derive(Clone, Default)]
-pub struct ScrapeFrom(Arc<RwLock<Vec<Cidr>>>);
-
-impl ScrapeFrom {
-    /// Replaces the networks. If any of them is invalid, nothing changes.
-    pub fn set(&self, networks: &[String]) -> anyhow::Result<()> {
-        let networks = networks.iter().map(|network| network.parse());
-        let networks = networks.collect::<Result<_, String>>().map_err(anyhow::Error::msg)?;
-        *self.0.write().expect("lock is not poisoned") = networks;
-        Ok(())
-    }
-
-    fn contains(&self, address: IpAddr) -> bool {
-        let networks = self.0.read().expect("lock is not poisoned");
-        networks.iter().any(|network| network.contains(address))
-    }
-}
 
 /// Opens the port and serves HTTP on a separate thread until the process exits. `own_names` are
 /// this node's host names, which are accepted even before the current members are known.
@@ -87,8 +67,6 @@ struct Endpoints {
     own_address: IpAddr,
     own_names: Vec<String>,
     scrape_from: ScrapeFrom,
-    /// The members' IP addresses, from the latest name lookup.
-    members: RwLock<BTreeSet<IpAddr>>,
     history: Mutex<History>,
     graphs: Mutex<Recorder>,
     /// Cache for `/cluster`: when the nodes were last queried, and the result as JSON.
@@ -96,7 +74,8 @@ struct Endpoints {
 }
 
 async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Endpoints>) {
-    tokio::spawn(resolve_members_periodically(Arc::clone(&pages)));
+    tokio::spawn(Arc::clone(&pages).follow_members());
+    tokio::spawn(pages.scrape_from.clone().resolve_periodically());
     tokio::spawn(Arc::clone(&pages).record_history());
     let (mut readers, mut unauthenticated) =
         (ConnectionPermits::default(), ConnectionPermits::default());
@@ -106,7 +85,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Endpo
         if sockets::exceeds_memory_limit(&stream) {
             continue;
         }
-        let permit = match pages.allows(from.ip()) {
+        let permit = match pages.scrape_from.allows(from.ip()) {
             true => readers.acquire(sender(from.ip()), CONNECTIONS_MAX),
             false => unauthenticated.acquire(from.ip(), UNAUTHENTICATED_MAX),
         };
@@ -138,41 +117,37 @@ impl Endpoints {
         own_names: Vec<String>,
         scrape_from: ScrapeFrom,
     ) -> Self {
-        let (members, history, graphs, newest_overview) = Default::default();
-        Endpoints {
+        let (history, graphs, newest_overview) = Default::default();
+        let endpoints = Endpoints {
             latest_status,
             own_address,
             own_names,
             scrape_from,
-            members,
             history,
             graphs,
             newest_overview,
-        }
+        };
+        endpoints.allow_members();
+        endpoints
     }
 
-    fn allows(&self, from: IpAddr) -> bool {
-        let from = from.to_canonical();
-        from.is_loopback()
-            || from == self.own_address.to_canonical()
-            || self.members.read().expect("lock is not poisoned").contains(&from)
-            || self.scrape_from.contains(from)
-    }
-
-    /// Whether `host` is an IP address, `localhost`, or a member's name. Any other name may belong
-    /// to a third-party website that has pointed it at this node (DNS rebinding). An operator's
-    /// browser would then expose the response to that site's scripts.
-    fn is_known_host(&self, host: &str) -> bool {
-        let is_address = host.parse::<SocketAddr>().is_ok()
-            || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        let name = split_address(host).0;
+    /// Allows requests from the current members, and requests that use their names.
+    fn allow_members(&self) {
         let status = self.latest_status.newest();
         let members = status.map(|status| status.configuration.members).unwrap_or_default();
+        let mut hosts = member_hosts(&members);
+        hosts.insert(self.own_address.to_canonical().to_string());
         // Ignore member names that contain a dot. Operators can choose any name, so such a name may
         // be someone else's domain.
-        let names = members.iter().map(|it| it.name.clone()).filter(|name| !name.contains('.'));
-        let mut known = names.chain(member_hosts(&members)).chain(self.own_names.clone());
-        is_address || name == "localhost" || known.any(|known| known.eq_ignore_ascii_case(name))
+        let names = members.into_iter().map(|it| it.name).filter(|name| !name.contains('.'));
+        self.scrape_from.set_hosts(hosts, names.chain(self.own_names.clone()).collect());
+    }
+
+    async fn follow_members(self: Arc<Self>) {
+        loop {
+            self.allow_members();
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
     }
 
     async fn respond(self: &Arc<Self>, from: IpAddr, request: Request) -> HttpResponse {
@@ -181,14 +156,9 @@ impl Endpoints {
         }
         let path = request.path.as_str();
         if ["/metrics", "/status", "/cluster", "/history"].contains(&path)
-            && let Some(access_error) = self.access_error(from, &request)
+            && let Some(rejection) = self.scrape_from.reject(from, &request)
         {
-            // If requested, report the denial as a comment with status 200. Prometheus ignores
-            // comments, but would treat the node as down after an HTTP error.
-            if path == "/metrics" && request.query == "refusal=comment" {
-                return HttpResponse::plain(200, format!("# {access_error}"));
-            }
-            return HttpResponse::plain(403, access_error);
+            return rejection;
         }
         match path {
             "/" => HttpResponse::html(&pages::CLUSTER),
@@ -215,27 +185,6 @@ impl Endpoints {
                 format!("not found; available endpoints:\n{ENDPOINT_LIST}"),
             ),
         }
-    }
-
-    /// Returns why this request is denied access to the endpoints that expose data, if it is.
-    fn access_error(&self, from: IpAddr, request: &Request) -> Option<String> {
-        if !self.allows(from) {
-            let from = from.to_canonical();
-            return Some(format!(
-                "{from} may not read this endpoint: access is limited to the node's own machine, \
-                 the members, and the networks in `scrape_from`. To allow this address, add \
-                 scrape_from = [\"{from}\"] under [security] in the inventory and run \
-                 `paxosctl up`; this does not restart any node. For immediate access, use the ssh \
-                 tunnel that `paxosctl monitor page` opens. /healthz and /readyz are open to all \
-                 addresses.\n"
-            ));
-        }
-        let unknown = request.hosts.iter().find(|host| !self.is_known_host(host))?;
-        Some(format!(
-            "this node does not serve this endpoint under the host name `{unknown}`, because the \
-             name may belong to a third-party website. Use the node's IP address, or its \
-             `advertise` value from the inventory.\n"
-        ))
     }
 
     fn healthz(&self) -> HttpResponse {
@@ -276,47 +225,10 @@ const ENDPOINT_LIST: &str = "/         cluster status page\n\
                      /healthz  200 while the event loop runs, with or without a leader\n\
                      /readyz   200 while this node serves clients\n";
 
-/// Resolves the addresses of new members within a second, and refreshes all of them every minute.
-async fn resolve_members_periodically(pages: Arc<Endpoints>) {
-    let mut known = BTreeSet::new();
-    let mut last_lookup_at = Instant::now();
-    loop {
-        if let Ok(status) = pages.latest_status.newest() {
-            let hosts = member_hosts(&status.configuration.members);
-            if hosts != known || last_lookup_at.elapsed() > Duration::from_secs(60) {
-                let members = resolve(&hosts).await;
-                *pages.members.write().expect("lock is not poisoned") = members;
-                known = hosts;
-                last_lookup_at = Instant::now();
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-}
-
 fn member_hosts(members: &[Member]) -> BTreeSet<String> {
     let addresses = members.iter().flat_map(|member| [&member.peer, &member.client, &member.http]);
     let hosts = addresses.map(|address| split_address(address).0);
     hosts.filter(|host| !host.is_empty()).map(str::to_owned).collect()
-}
-
-/// Resolves `hosts` to IP addresses, skipping any lookup that fails or times out after five
-/// seconds.
-async fn resolve(hosts: &BTreeSet<String>) -> BTreeSet<IpAddr> {
-    let mut addresses = BTreeSet::new();
-    for name in hosts {
-        let found = tokio::net::lookup_host((name.as_str(), 0));
-        let found = tokio::time::timeout(Duration::from_secs(5), found).await;
-        match found.map_err(io::Error::from).flatten() {
-            Ok(found) => addresses.extend(found.map(|address| address.ip().to_canonical())),
-            Err(error) => tracing::warn!(
-                %name,
-                %error,
-                "cannot resolve a member's IP address; retrying in a minute"
-            ),
-        }
-    }
-    addresses
 }
 
 #[cfg(test)]
@@ -449,6 +361,7 @@ mod tests {
         let members = vec![Member { id: 3, name: "evil.example".into(), ..member.clone() }, member];
         let configuration = Configuration { members, ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
+        pages.allow_members();
         for path in ["/metrics", "/status"] {
             for host in [
                 "127.0.0.1:7381",
@@ -502,12 +415,11 @@ mod tests {
             client: "localhost:7379".into(),
             http: String::new(),
         };
-        let hosts = member_hosts(std::slice::from_ref(&member));
         let configuration =
             Configuration { number: 1, members: vec![member], ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
         assert_eq!(fetch(&pages, OUTSIDER, "GET", "/metrics").0, 403);
-        *pages.members.write().unwrap() = block_on(resolve(&hosts));
+        pages.allow_members();
         assert_eq!(fetch(&pages, OUTSIDER, "GET", "/metrics").0, 200);
     }
 

@@ -83,7 +83,7 @@ const CRATES: [(&str, &str, &[&str]); 27] = [
     ("config", "config", &[]),
     ("config/api", "api", &[]),
     ("config/certificate", "certificate", &[]),
-    ("monitoring", "monitoring", &["api"]),
+    ("monitoring", "monitoring", &["api", "config"]),
 ];
 
 #[test]
