@@ -4,7 +4,7 @@
 rule_files:
   - rules/*.yml
 
-# The monitor writes this list, and so does `paxosctl monitor render --alertmanager`.
+# The monitor lists the `alertmanagers` in this file, and so does `paxosctl monitor render --alertmanager`.
 alerting:
   alertmanagers:
     - file_sd_configs:

@@ -2,6 +2,7 @@
 //! endpoints with [`server`], and restrict them with [`access`].
 
 pub mod access;
+pub mod proxy;
 pub mod server;
 
 use std::io::{self, ErrorKind};
@@ -9,6 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
+use hyper::header::AUTHORIZATION;
 use hyper::{Request, Version};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -34,6 +36,20 @@ pub async fn get_local(address: SocketAddr, path: &str, timeout: Duration) -> io
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind((address.ip(), 0).into())?;
     send(socket.connect(address), build_get_request(path)?, timeout).await
+}
+
+/// Like [`get`], with an optional `Authorization` header.
+pub(crate) async fn get_authorized(
+    address: SocketAddr,
+    path: &str,
+    authorization: Option<String>,
+    timeout: Duration,
+) -> io::Result<Response> {
+    let mut request = build_get_request(path)?;
+    if let Some(value) = authorization {
+        request.headers_mut().insert(AUTHORIZATION, value.parse().map_err(io::Error::other)?);
+    }
+    send(TcpStream::connect(address), request, timeout).await
 }
 
 /// Builds an HTTP/1.0 request, so that we can omit the `Host` header. A node rejects requests with

@@ -6,11 +6,13 @@
 //! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, custom/, data/
 //! <dir>/alertmanager/alertmanager.yml, inhibit-rules.yml, data/
 //! <dir>/grafana/grafana.ini, provisioning/…, dashboards/*.json, custom/, data/
+//! <dir>/password, web.yml, client.yml
 //! ```
 
 pub mod alertmanager;
 pub mod custom;
 pub mod grafana;
+pub mod password;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -23,6 +25,8 @@ use api::custom_files::PrometheusAdditions;
 use api::service::{ComponentSettings, MonitorSettings, PROMETHEUS, ScrapeTarget};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
+
+use self::password::Password;
 
 /// A file to write. The path is relative to the directory that Prometheus and Grafana share.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,12 +77,11 @@ impl CommandLine {
         Ok(command)
     }
 
-    pub async fn state_of(&self, child: &mut Child) -> State {
+    pub async fn state_of(&self, child: &mut Child, password: &Password) -> State {
         if let Ok(Some(status)) = child.try_wait() {
             return State::Exited(status);
         }
-        let address = local_address(self.listen).to_string();
-        match crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await {
+        match password.get(self.listen, self.ready_path, Duration::from_secs(2)).await {
             Ok(response) if response.code == 200 => State::Ready,
             _ => State::NotReady,
         }
@@ -114,6 +117,8 @@ pub const PROMETHEUS_CONFIG: &str = "prometheus/prometheus.yml";
 pub const ALERTMANAGER_CONFIG: &str = "alertmanager/alertmanager.yml";
 /// Where Alertmanager records which notifications it has sent.
 pub const NOTIFICATION_LOG: &str = "alertmanager/data/nflog";
+/// Disables CORS in Prometheus. By default, any website can query it through the user's browser.
+pub const NO_CORS_OPTION: &str = "--web.cors.origin=^$";
 const MONITOR_TARGET: &str = "prometheus/monitor.json";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
@@ -267,8 +272,9 @@ pub fn prometheus_command(
     settings: &MonitorSettings,
     additions: &PrometheusAdditions,
 ) -> CommandLine {
-    let dir = dir.join("prometheus");
     let ComponentSettings { prometheus: listen, scrape_interval, .. } = settings.components;
+    let web_option = password::web_option(dir, listen);
+    let dir = dir.join("prometheus");
     let retention = settings.retention.unwrap_or(DEFAULT_RETENTION);
     let mut args = vec![
         format!("--config.file={}", dir.join("prometheus.yml").display()),
@@ -277,9 +283,9 @@ pub fn prometheus_command(
         // An unreachable remote write endpoint must not delay a restart by the default minute.
         "--storage.remote.flush-deadline=5s".to_owned(),
         format!("--web.listen-address={listen}"),
-        // Disable CORS. By default, any website can read the metrics through the user's browser.
-        "--web.cors.origin=^$".to_owned(),
+        NO_CORS_OPTION.to_owned(),
     ];
+    args.extend(web_option);
     // How long queries keep returning the last sample of a series. With the default of 5 minutes,
     // a node that died while Prometheus was down still has current samples. The operator's own jobs
     // and rules need that default, because they may run only once in a few minutes.
@@ -303,17 +309,19 @@ pub fn prometheus_command(
 /// [`ALERTMANAGER_CONFIG`].
 pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path>) -> CommandLine {
     let own_config = dir.join(ALERTMANAGER_CONFIG);
+    let mut args = vec![
+        format!("--config.file={}", config.unwrap_or(&own_config).display()),
+        format!("--storage.path={}", dir.join("alertmanager/data").display()),
+        format!("--web.listen-address={listen}"),
+        // Disable clustering. By default, Alertmanager also listens on all addresses for other
+        // Alertmanagers.
+        "--cluster.listen-address=".to_owned(),
+    ];
+    args.extend(password::web_option(dir, listen));
     CommandLine {
         name: "alertmanager",
         binaries: &["prometheus-alertmanager", "alertmanager"],
-        args: vec![
-            format!("--config.file={}", config.unwrap_or(&own_config).display()),
-            format!("--storage.path={}", dir.join("alertmanager/data").display()),
-            format!("--web.listen-address={listen}"),
-            // Disable clustering. By default, Alertmanager also listens on all addresses for other
-            // Alertmanagers.
-            "--cluster.listen-address=".to_owned(),
-        ],
+        args,
         environment: Vec::new(),
         listen,
         ready_path: "/-/ready",

@@ -14,22 +14,25 @@ pub struct Alertmanager {
     pub address: String,
     /// The path prefix, without a trailing slash. May be empty.
     prefix: String,
+    /// `user:password@` for a monitor's own Alertmanager, and otherwise empty.
+    #[serde(skip)]
+    userinfo: String,
 }
 
 impl Alertmanager {
-    /// Returns the URL of an endpoint such as `/metrics`.
-    pub fn url(&self, path: &str) -> String {
-        format!("{}://{}{}{path}", self.scheme, self.address, self.prefix)
-    }
-}
-
-impl From<SocketAddr> for Alertmanager {
-    fn from(address: SocketAddr) -> Alertmanager {
+    /// `credentials` are `user:password`, without characters that a URL would need to escape.
+    pub fn with_credentials(address: SocketAddr, credentials: String) -> Alertmanager {
         Alertmanager {
             scheme: "http".to_owned(),
             address: address.to_string(),
             prefix: String::new(),
+            userinfo: credentials + "@",
         }
+    }
+
+    /// Returns the URL of an endpoint such as `/metrics`, including any credentials.
+    pub fn url(&self, path: &str) -> String {
+        format!("{}://{}{}{}{path}", self.scheme, self.userinfo, self.address, self.prefix)
     }
 }
 
@@ -58,6 +61,7 @@ impl FromStr for Alertmanager {
             scheme: scheme.to_owned(),
             address: format!("{host}:{port}"),
             prefix: prefix.trim_end_matches('/').to_owned(),
+            userinfo: String::new(),
         })
     }
 }
@@ -65,7 +69,7 @@ impl FromStr for Alertmanager {
 /// Returns the Alertmanagers as a target list for Prometheus' `file_sd_configs`. `prometheus.yml`
 /// builds each URL from the `scheme` and `path` labels.
 pub fn to_json(alertmanagers: &[Alertmanager]) -> String {
-    let group = |Alertmanager { scheme, address, prefix }: &Alertmanager| {
+    let group = |Alertmanager { scheme, address, prefix, .. }: &Alertmanager| {
         let labels = json!({ "scheme": scheme, "path": format!("{prefix}/api/v2/alerts") });
         json!({ "targets": [address], "labels": labels })
     };

@@ -184,6 +184,8 @@ pub struct Status {
     pub components: Vec<String>,
     #[serde(rename = "missing_programs")]
     pub missing_components: Vec<String>,
+    /// Those of `components` that require the monitor's password.
+    pub protected_components: Vec<String>,
     pub target_count: usize,
     #[serde(rename = "unread_count")]
     pub down_target_count: usize,

@@ -25,6 +25,7 @@ use crate::files;
 use crate::job::Context;
 use crate::local::markers;
 
+mod component;
 mod owner;
 mod page;
 mod test_alert;
@@ -114,8 +115,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Action::Up => return Err(removed_command_error(&dir)),
         Action::TestAlert { within } => test_alert::run(context, *within).await?,
         Action::Page { program: Some(program) } => {
-            page::open_service(context, &cluster::load_inventory_quietly(context)?, program)
-                .await?;
+            component::open(context, &cluster::load_inventory_quietly(context)?, program).await?;
         }
         Action::Page { program: None } => {
             let inventory = cluster::load_inventory_quietly(context)?;
@@ -196,10 +196,11 @@ async fn write_files(
     let config = dir.join(monitor::PROMETHEUS_CONFIG);
     context.ui.hint(format!(
         "to run Prometheus on this machine:\n  prometheus --config.file='{}' --storage.tsdb.path='{}' \
-         --web.listen-address={}",
+         --web.listen-address={} '{}'",
         config.display(),
         config.with_file_name("data").display(),
-        settings.prometheus
+        settings.prometheus,
+        monitor::NO_CORS_OPTION
     ));
     Ok(())
 }

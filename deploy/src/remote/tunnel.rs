@@ -1,6 +1,7 @@
 //! Builds the ssh command for a tunnel to a node's status page. A node always serves HTTP requests
 //! from its own machine, so the tunnel works without `scrape_from`.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -9,8 +10,8 @@ use hosts::{Host, Ssh, SshAddress};
 use crate::remote::ssh::quote;
 
 /// Returns a shell command that forwards `local` to the address `remote` on the host until the
-/// command is stopped.
-pub fn command(host: &Host, local: SocketAddr, remote: SocketAddr) -> String {
+/// command is stopped. `local` is an address, or the path of a Unix socket.
+pub fn command(host: &Host, local: impl Display, remote: SocketAddr) -> String {
     let forward = format!("{local}:{}", monitoring::monitor::local_address(remote));
     let Ssh { user, port, jump, .. } = &host.ssh;
     let target = SshAddress { user: user.as_deref(), address: &host.address, port: *port };

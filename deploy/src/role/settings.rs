@@ -51,7 +51,7 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
             grafana: SocketAddr::new(host.listen, monitor.grafana_port),
             scrape_interval: inventory.monitoring.scrape_interval,
         },
-        // Bind to localhost, because anyone who can reach this port can silence alerts.
+        // On loopback, it always requires the monitor's password.
         alertmanager: (Ipv4Addr::LOCALHOST, monitor.alertmanager_port).into(),
         alertmanager_config: monitor.alertmanager_config.clone(),
         retention: monitor.retention,

@@ -15,7 +15,7 @@ use api::format::sanitize_text;
 use api::service::ComponentSettings;
 use serde_json::Value;
 
-use crate::http;
+use crate::monitor::password::Password;
 use crate::monitor::{self, CommandLine, File};
 
 /// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
@@ -32,11 +32,8 @@ pub const SLOW_DATA_SOURCE_UID: &str = "paxos-prometheus-1m";
 /// The path and template for each Grafana configuration file. [`files`] substitutes the actual
 /// settings.
 const FILES: [(&str, &str); 5] = [
-    ("grafana/grafana.ini", include_str!("../../grafana/grafana.ini")),
-    (
-        "grafana/provisioning/datasources/paxos.yml",
-        include_str!("../../grafana/provisioning/datasources/paxos.yml"),
-    ),
+    (CONFIG, include_str!("../../grafana/grafana.ini")),
+    (DATA_SOURCES, include_str!("../../grafana/provisioning/datasources/paxos.yml")),
     (
         "grafana/provisioning/dashboards/paxos.yml",
         include_str!("../../grafana/provisioning/dashboards/paxos.yml"),
@@ -44,6 +41,8 @@ const FILES: [(&str, &str); 5] = [
     ("grafana/dashboards/cluster.json", OVERVIEW),
     ("grafana/dashboards/details.json", DETAILS),
 ];
+pub(super) const CONFIG: &str = "grafana/grafana.ini";
+pub(super) const DATA_SOURCES: &str = "grafana/provisioning/datasources/paxos.yml";
 pub(crate) const DATA_DIR: &str = "grafana/data";
 
 /// Grafana's official packages put only a wrapper script in `PATH`. We prefer the real binary,
@@ -142,7 +141,7 @@ pub fn command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
         args: vec![
             "server".to_owned(),
             format!("--homepath={}", InstallDirs::detect().home.display()),
-            format!("--config={}", dir.join("grafana/grafana.ini").display()),
+            format!("--config={}", dir.join(CONFIG).display()),
         ],
         environment,
         listen: settings.grafana,
@@ -170,20 +169,24 @@ pub enum Failure {
 }
 
 /// Checks that the Grafana at this address serves both dashboards and has a healthy data source.
-/// The check sends no credentials, like an anonymous visitor, and takes at most five seconds.
+/// The check takes at most five seconds.
 ///
 /// A Grafana that has just become ready may still be loading the dashboards.
-pub async fn check(address: SocketAddr) -> Result<(), Failure> {
+pub async fn check(address: SocketAddr, password: &Password) -> Result<(), Failure> {
     let (overview, details, data_source) = tokio::join!(
-        check_dashboard(address, OVERVIEW_UID),
-        check_dashboard(address, DETAILS_UID),
-        check_data_source(address),
+        check_dashboard(address, password, OVERVIEW_UID),
+        check_dashboard(address, password, DETAILS_UID),
+        check_data_source(address, password),
     );
     overview.and(details).and(data_source)
 }
 
-async fn check_dashboard(address: SocketAddr, uid: &'static str) -> Result<(), Failure> {
-    let (code, body) = get_json(address, &format!("/api/dashboards/uid/{uid}")).await?;
+async fn check_dashboard(
+    address: SocketAddr,
+    password: &Password,
+    uid: &'static str,
+) -> Result<(), Failure> {
+    let (code, body) = get_json(address, password, &format!("/api/dashboards/uid/{uid}")).await?;
     if code == 200 && body["dashboard"]["uid"] == uid {
         return Ok(());
     }
@@ -191,9 +194,9 @@ async fn check_dashboard(address: SocketAddr, uid: &'static str) -> Result<(), F
 }
 
 /// Makes Grafana send a query to Prometheus.
-async fn check_data_source(address: SocketAddr) -> Result<(), Failure> {
+async fn check_data_source(address: SocketAddr, password: &Password) -> Result<(), Failure> {
     let path = format!("/api/datasources/uid/{DATA_SOURCE_UID}/health");
-    let (code, body) = get_json(address, &path).await?;
+    let (code, body) = get_json(address, password, &path).await?;
     if code == 200 && body["status"] == "OK" {
         Ok(())
     } else if body["messageId"] == "plugin.notRegistered" {
@@ -204,9 +207,12 @@ async fn check_data_source(address: SocketAddr) -> Result<(), Failure> {
 }
 
 /// Returns the status code and the body. A body that is not JSON becomes `null`.
-async fn get_json(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
-    let response =
-        http::get(&monitor::local_address(address).to_string(), path, RESPONSE_TIMEOUT).await;
+async fn get_json(
+    address: SocketAddr,
+    password: &Password,
+    path: &str,
+) -> Result<(u16, Value), Failure> {
+    let response = password.get(address, path, RESPONSE_TIMEOUT).await;
     let response = response.map_err(|error| Failure::NoResponse(error.to_string()))?;
     Ok((response.code, serde_json::from_str(&response.text).unwrap_or_default()))
 }

@@ -24,9 +24,10 @@ use api::custom_files::{CustomFiles, CustomFilesStatus, PrometheusAdditions, red
 use api::service::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
 use futures_util::future::join_all;
 use monitoring::exposition::Exposition;
-use monitoring::http::{self, server::HttpResponse};
+use monitoring::http::server::HttpResponse;
 use monitoring::metrics::monitor::{GATEWAY_HOST_UP, TABLE};
 use monitoring::monitor;
+use monitoring::monitor::password::{self, Password};
 use monitoring::monitor::{custom, grafana};
 use tokio::net::TcpStream;
 
@@ -49,6 +50,7 @@ const FREE_BYTES_MIN: u64 = 1 << 20;
 pub(crate) struct MonitorService {
     settings: Settings,
     own: MonitorSettings,
+    password: Password,
     prometheus: Component,
     grafana: Component,
     alertmanager: Component,
@@ -74,6 +76,9 @@ impl MonitorService {
     ) -> Result<MonitorService> {
         let [prometheus, grafana, alertmanager] =
             monitor::commands(&settings.data_dir, monitor_settings).map(Component::new);
+        let password = Password::read_or_create(&settings.data_dir).with_context(|| {
+            format!("cannot keep a password in {}", settings.data_dir.display())
+        })?;
         let mut service = MonitorService {
             settings: settings.clone(),
             own: monitor_settings.clone(),
@@ -82,7 +87,9 @@ impl MonitorService {
                 monitor_settings,
                 access_file,
                 alertmanager.is_installed(),
+                password.clone(),
             ),
+            password,
             custom_source: custom_files::Source::next_to(access_file),
             custom: CustomFiles::default(),
             custom_status: CustomFilesStatus::default(),
@@ -108,7 +115,9 @@ impl MonitorService {
         let mut files = monitor::render(data_dir, &self.own.components, cluster, &access.nodes);
         files.push(monitor::gateways_file(cluster, &access.gateways));
         files.push(monitor::monitor_file(cluster, *http));
-        files.push(monitor::alertmanagers_file(&self.alerting.alertmanagers(access)));
+        files.push(monitor::alertmanagers_file(&access.alertmanagers));
+        let alertmanager = self.alertmanager.is_installed().then_some(self.own.alertmanager);
+        self.password.add(&mut files, &self.own.components, alertmanager);
         custom::add(&mut files, &self.custom);
         monitor::write(data_dir, &files)
             .and_then(|()| custom::remove_unused(data_dir, &files))
@@ -194,8 +203,12 @@ impl MonitorService {
                 }
                 continue;
             }
-            match component.keep_running(&self.settings.data_dir).await {
-                Ok(()) => status.components.push(name.to_owned()),
+            let is_protected = password::is_required(component.listen());
+            match component.keep_running(&self.settings.data_dir, &self.password).await {
+                Ok(()) => {
+                    status.components.push(name.to_owned());
+                    status.protected_components.extend(is_protected.then(|| name.to_owned()));
+                }
                 Err(why) => _ = status.problem.get_or_insert(format!("{name} {why}")),
             }
         }
@@ -234,8 +247,9 @@ impl MonitorService {
         if !self.grafana.is_ready() || !self.prometheus.is_ready() {
             return None;
         }
-        let address = monitor::local_address(self.own.components.grafana);
-        let check = async move { grafana::check(address).await.err().map(|it| it.to_string()) };
+        let (address, password) = (self.own.components.grafana, self.password.clone());
+        let check =
+            async move { grafana::check(address, &password).await.err().map(|it| it.to_string()) };
         self.dashboard_check.run(check)?.clone()
     }
 
@@ -279,7 +293,7 @@ impl Service for MonitorService {
         // cluster's Prometheus may be listening on it.
         let mut samples = Samples::default();
         if self.prometheus.is_ready() {
-            samples = samples::read(&self.own.components).await.unwrap_or_default();
+            samples = samples::read(&self.own.components, &self.password).await.unwrap_or_default();
         }
         let sees_nodes = self.check_prometheus(access, &samples, &mut status);
         self.probe_gateway_hosts(access, &samples);
@@ -318,10 +332,8 @@ impl Service for MonitorService {
 }
 
 /// Fetches `path` from one of the monitor's components. Returns `None` unless the HTTP status is 200.
-async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
-    let response = http::get(&monitor::local_address(listen).to_string(), path, RESPONSE_TIMEOUT)
-        .await
-        .ok()?;
+async fn read_local(password: &Password, listen: SocketAddr, path: &str) -> Option<String> {
+    let response = password.get(listen, path, RESPONSE_TIMEOUT).await.ok()?;
     (response.code == 200).then_some(response.text)
 }
 

@@ -1,13 +1,12 @@
-//! Makes the status page, or a service on the monitor, accessible from this machine.
+//! Makes the status page accessible from this machine.
 
+use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use deploy::discovery::cluster_state;
 use deploy::remote::fleet::in_parallel;
 use deploy::remote::route::{Port, Routes};
-use deploy::role::report::{self, Report};
-use deploy::role::settings::monitor_settings;
 use hosts::{Host, Inventory};
 use monitoring::http;
 
@@ -85,39 +84,13 @@ fn scrape_from_hint(inventory: &Inventory, page: &str, local_ip: IpAddr) -> Stri
     )
 }
 
-/// Forwards a local port to one of the services on the monitor until Ctrl-C.
-pub async fn open_service(context: &Context, inventory: &Inventory, service: &str) -> Result<()> {
-    let summary = format!("cannot open {service}");
-    let Some((host, monitor)) = inventory.monitor_host().and_then(|it| Some((it, it.monitor()?)))
-    else {
-        return Err(Error::usage(summary)
-            .because("the inventory has no [monitoring.host]")
-            .hint("add this table, and run `paxosctl up`"));
-    };
-    let report =
-        report::read_through_ssh(&report::connect(inventory, host).await?.members[0]).await?;
-    if !matches!(report, Report::Running(status) if status.components.iter().any(|it| it == service))
-    {
-        let error = Error::new(Kind::Remote, summary)
-            .on(&*host.name)
-            .because("it is not running on this host");
-        return Err(error.hint("`paxosctl status` shows the reason"));
-    }
-    let commands =
-        monitoring::monitor::commands(&host.data_dir, &monitor_settings(inventory, host, monitor));
-    let command = commands.iter().find(|it| it.name == service).expect("clap validated the name");
-    let local = free_local_address();
-    let url = command.url.replace(&command.listen.to_string(), &local.to_string());
-    announce(context, service, &url);
-    forward(host, local, command.listen).await
-}
-
-fn announce(context: &Context, name: &str, url: &str) {
+pub(super) fn announce(context: &Context, name: &str, url: &str) {
     context.ui.say(format!("{name}: {url} while this tunnel is open; Ctrl-C closes it"));
 }
 
-/// Forwards `local` to the address `remote` on the host. Returns only if ssh exits.
-async fn forward(host: &Host, local: SocketAddr, remote: SocketAddr) -> Result<()> {
+/// Forwards `local`, an address or the path of a Unix socket, to the address `remote` on the host.
+/// Returns only if ssh exits.
+pub(super) async fn forward(host: &Host, local: impl Display, remote: SocketAddr) -> Result<()> {
     let tunnel = format!("exec {}", deploy::remote::tunnel::command(host, local, remote));
     let mut ssh = tokio::process::Command::new("sh");
     let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;
@@ -138,7 +111,7 @@ async fn probe_access(address: &str) -> Access {
     }
 }
 
-fn free_local_address() -> SocketAddr {
+pub(super) fn free_local_address() -> SocketAddr {
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let is_free = |port: &u16| TcpListener::bind(address(*port)).is_ok();
     address((TUNNEL_PORT..TUNNEL_PORT + 100).find(is_free).unwrap_or(TUNNEL_PORT))

@@ -14,6 +14,10 @@ fn settings() -> ComponentSettings {
     ComponentSettings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
 }
 
+fn password() -> Password {
+    Password::parse(&"0".repeat(64)).unwrap()
+}
+
 /// Runs the check against a server that returns this response for `endpoint`, and responds like a
 /// healthy Grafana otherwise.
 async fn check_with(endpoint: &str, code: u16, body: &str) -> Result<(), Failure> {
@@ -35,8 +39,9 @@ async fn check_with(endpoint: &str, code: u16, body: &str) -> Result<(), Failure
             server::serve(&mut stream, Duration::from_secs(60), &[], response).await.unwrap();
         }
     };
+    let password = password();
     tokio::select! {
-        result = check(listener.local_addr().unwrap()) => result,
+        result = check(listener.local_addr().unwrap(), &password) => result,
         never = serve => never,
     }
 }
@@ -68,7 +73,10 @@ async fn check_names_the_part_that_fails() {
 async fn check_fails_if_nothing_listens() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    assert!(matches!(check(socket.local_addr().unwrap()).await, Err(Failure::NoResponse(_))));
+    assert!(matches!(
+        check(socket.local_addr().unwrap(), &password()).await,
+        Err(Failure::NoResponse(_))
+    ));
 }
 
 #[test]

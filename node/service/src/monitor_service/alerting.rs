@@ -12,6 +12,7 @@ use api::service::{Access, AlertStatus, MonitorSettings, Settings};
 use api::silence::Silence;
 use futures_util::future::join_all;
 use monitoring::monitor::alertmanager::{self, Resolved};
+use monitoring::monitor::password::Password;
 use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
 
 use super::deliveries::{self, Failures};
@@ -45,11 +46,18 @@ pub(crate) async fn await_accepted(
     while !fs::read_to_string(&path).is_ok_and(|text| text == resolved.config) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    if own.alertmanager_config.is_none() && read_local(own.alertmanager, "/-/ready").await.is_some()
+    let password = read_password(dir)?;
+    if own.alertmanager_config.is_none()
+        && read_local(&password, own.alertmanager, "/-/ready").await.is_some()
     {
-        request_reload(&own.alertmanager.into()).await?;
+        request_reload(&password.alertmanager(own.alertmanager)).await?;
     }
     Ok(())
+}
+
+/// Reads the running monitor's password, for a command that runs in another process.
+pub(super) fn read_password(dir: &Path) -> Result<Password> {
+    Password::read(dir).context("cannot read the monitor's password; a restart generates a new one")
 }
 
 async fn request_reload(alertmanager: &Alertmanager) -> Result<()> {
@@ -71,6 +79,7 @@ pub(super) struct Alerting {
     settings: MonitorSettings,
     /// This monitor's own Alertmanager, if it is installed on the host.
     own: Option<Alertmanager>,
+    password: Password,
     /// The receivers that were last written to the Alertmanager configuration.
     written_config: Option<Resolved>,
     needs_reload: bool,
@@ -89,13 +98,15 @@ impl Alerting {
         own: &MonitorSettings,
         access_file: &Path,
         has_alertmanager: bool,
+        password: Password,
     ) -> Alerting {
         Alerting {
             cluster: service_settings.cluster.clone(),
             dir: service_settings.data_dir.clone(),
             access_file: access_file.to_owned(),
             settings: own.clone(),
-            own: has_alertmanager.then(|| own.alertmanager.into()),
+            own: has_alertmanager.then(|| password.alertmanager(own.alertmanager)),
+            password,
             written_config: None,
             needs_reload: false,
             to_receivers: Failures::default(),
@@ -107,7 +118,7 @@ impl Alerting {
         }
     }
 
-    pub(super) fn alertmanagers(&self, access: &Access) -> Vec<Alertmanager> {
+    fn alertmanagers(&self, access: &Access) -> Vec<Alertmanager> {
         access.alertmanagers.iter().chain(&self.own).cloned().collect()
     }
 
@@ -142,7 +153,8 @@ impl Alerting {
     pub(super) async fn poll(&mut self, access: &Access, runs_alertmanager: bool) -> AlertStatus {
         let mut status = AlertStatus::default();
         if runs_alertmanager
-            && let Some(metrics) = read_local(self.settings.alertmanager, "/metrics").await
+            && let Some(metrics) =
+                read_local(&self.password, self.settings.alertmanager, "/metrics").await
         {
             self.to_receivers.update(deliveries::of_alertmanager(&metrics));
             let has_integrations = deliveries::has_integrations(&metrics);
@@ -157,7 +169,9 @@ impl Alerting {
                 };
             }
         }
-        if let Some(metrics) = read_local(self.settings.components.prometheus, "/metrics").await {
+        if let Some(metrics) =
+            read_local(&self.password, self.settings.components.prometheus, "/metrics").await
+        {
             self.to_alertmanagers.update(deliveries::of_prometheus(&metrics));
         }
         status.failing.extend(self.to_receivers.failing().iter().cloned());

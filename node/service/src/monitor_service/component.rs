@@ -2,11 +2,13 @@
 //! that a broken Grafana does not interrupt alerting.
 
 use std::io::{self, BufRead, BufReader};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use api::receivers::redact_urls;
+use monitoring::monitor::password::Password;
 use monitoring::monitor::{CommandLine, State};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::process::Child;
@@ -58,6 +60,10 @@ impl Component {
         self.command.name
     }
 
+    pub(super) fn listen(&self) -> SocketAddr {
+        self.command.listen
+    }
+
     pub(super) fn is_installed(&self) -> bool {
         self.is_installed
     }
@@ -78,9 +84,13 @@ impl Component {
 
     /// Starts the component in `dir` unless it is running. Returns an error with the reason if it
     /// is not ready.
-    pub(super) async fn keep_running(&mut self, dir: &Path) -> Result<(), &str> {
+    pub(super) async fn keep_running(
+        &mut self,
+        dir: &Path,
+        password: &Password,
+    ) -> Result<(), &str> {
         let state = match &mut self.child {
-            Some(child) => self.command.state_of(child).await,
+            Some(child) => self.command.state_of(child, password).await,
             None => State::NotReady,
         };
         if let State::Exited(status) = state {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::service::ComponentSettings;
 use monitoring::monitor::custom::is_reserved;
+use monitoring::monitor::password::Password;
 use serde_json::Value;
 
 use super::{read_local, web};
@@ -20,7 +21,7 @@ pub(super) struct Samples {
     pub(super) critical_alerts: Vec<String>,
 }
 
-pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
+pub(super) async fn read(settings: &ComponentSettings, password: &Password) -> Option<Samples> {
     let age_max = (2 * settings.scrape_interval + Duration::from_secs(5)).as_secs();
     let current = |series: &str| format!("time() - timestamp({series}) < {age_max}");
     let (scraped, recorded) = (current("up{job=~'paxos.*'}"), current("cluster:up:sum"));
@@ -29,26 +30,30 @@ pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     // `up == 1`, but returns no samples.
     let targets_query = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
     let critical = current("ALERTS{alertname=~'Paxos.+',severity='critical',alertstate='firing'}");
-    let mut alerts = query(settings, &critical).await?;
+    let mut alerts = query(settings, password, &critical).await?;
     alerts.sort_by_key(|labels| (label(labels, "rank"), label(labels, "alertname")));
     let mut critical_alerts =
         Vec::from_iter(alerts.iter().map(|labels| label(labels, "alertname")));
     critical_alerts.dedup();
     // The operator's own alerts say nothing about the cluster's health.
     critical_alerts.retain(|name| is_reserved("alert", name));
-    let targets = query(settings, &targets_query).await?;
+    let targets = query(settings, password, &targets_query).await?;
     Some(Samples {
-        are_current: !query(settings, &health_query).await?.is_empty(),
+        are_current: !query(settings, password, &health_query).await?.is_empty(),
         scraped_targets: targets.iter().map(|labels| label(labels, "instance")).collect(),
         critical_alerts,
     })
 }
 
 /// Runs a PromQL query, and returns the labels of each series in its result.
-async fn query(settings: &ComponentSettings, query: &str) -> Option<Vec<Value>> {
+async fn query(
+    settings: &ComponentSettings,
+    password: &Password,
+    query: &str,
+) -> Option<Vec<Value>> {
     let path = format!("/api/v1/query?query={}", web::encode(query));
     let response: Value =
-        serde_json::from_str(&read_local(settings.prometheus, &path).await?).ok()?;
+        serde_json::from_str(&read_local(password, settings.prometheus, &path).await?).ok()?;
     Some(response["data"]["result"].as_array()?.iter().map(|it| it["metric"].clone()).collect())
 }
 

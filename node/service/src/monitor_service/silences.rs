@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::alerting::read_password;
 use super::{accepts_connections, direct_alerts, web};
 use crate::Runner;
 use crate::service::read_access;
@@ -287,7 +288,7 @@ pub(crate) async fn change(
 ) -> Result<()> {
     let (access, cluster) = (read_access(&runner.access_file)?, &runner.settings.cluster);
     let missing = runner.read_status().await?.missing_components;
-    let own = Alertmanager::from(settings.alertmanager);
+    let own = read_password(&runner.settings.data_dir)?.alertmanager(settings.alertmanager);
     let own = Some(own).filter(|_| !missing.iter().any(|name| name == "alertmanager"));
     let clients = clients(cluster, own.as_ref(), &access.alertmanagers);
     ensure!(!clients.is_empty() || *change == SilenceChange::Expire, "it has no Alertmanager");

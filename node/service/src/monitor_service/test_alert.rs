@@ -9,6 +9,7 @@ use api::service::{Delivery, DeliveryOutcome, MonitorSettings};
 use serde_json::Value;
 use tokio::time::sleep;
 
+use super::alerting::read_password;
 use super::deliveries::{self, Attempts};
 use super::{MonitorService, direct_alerts, web};
 use crate::Runner;
@@ -43,7 +44,7 @@ pub(crate) async fn send(
     if expected.is_empty() && settings.alertmanager_config.is_none() {
         return Ok(results);
     }
-    let own = Alertmanager::from(settings.alertmanager);
+    let own = read_password(&runner.settings.data_dir)?.alertmanager(settings.alertmanager);
     let attempts = send_and_track(&own, &alert, &expected, timeout).await?;
     let error = runner.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
     for (receiver, attempts) in attempts {

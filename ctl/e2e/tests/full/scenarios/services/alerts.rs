@@ -95,10 +95,7 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     // secrets unchanged.
     fs::remove_file(&environment).unwrap();
     system.ctl("up --yes").expect(0).prints("No changes for monitor");
-    system.sh(
-        "n1",
-        "amtool --alertmanager.url=http://127.0.0.1:7387 silence add -c quiet severity=critical",
-    );
+    system.sh("n1", &format!("{} silence add -c quiet severity=critical", system.amtool()));
     system.ctl("monitor test-alert").expect(4).prints("a silence");
 }
 
@@ -111,10 +108,7 @@ fn same_alert_after_a_restart_of_the_monitor_sends_a_new_message() {
     system.write_inventory(&[1], &(system.monitor("n1") + &alerts));
     for (command, count) in [("up --yes", 1), ("restart -n monitor --yes", 2)] {
         system.ctl(command).expect(0);
-        system.sh(
-            "n1",
-            "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage severity=critical",
-        );
+        system.sh("n1", &format!("{} alert add Outage severity=critical", system.amtool()));
         until("the notification arrives", || inbox.at("/hook").len() >= count);
     }
 }
@@ -136,7 +130,7 @@ fn with_custom_config(purpose: &str) -> Option<System> {
 fn failed_deliveries_with_a_custom_config_show_in_status_and_check() {
     let Some(system) = with_custom_config("undelivered") else { return };
     system.ctl("check -n monitor").expect(0).prints("one outage will send several alerts");
-    system.sh("n1", "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage");
+    system.sh("n1", &format!("{} alert add Outage", system.amtool()));
     system.await_degraded(&[
         "alerts may not reach anyone",
         "alerts do not reach email",

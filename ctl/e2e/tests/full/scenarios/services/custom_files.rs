@@ -1,8 +1,6 @@
 //! Tests the operator's own rules, scrape jobs, remote write and dashboards on the monitor.
 
 use std::fs;
-use std::io::Write;
-use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -92,7 +90,6 @@ fn custom_files_work(purpose: &str, scrape_seconds: u64) {
     for flag in [r#""storage.tsdb.retention.time":"90d""#, r#""query.lookback-delta":"5m""#] {
         assert!(flags.contains(flag), "{flags}");
     }
-    other_websites_cannot_query(&tunnel.address);
     system.await_status(&["healthy"]);
     for command in ["status -o wide-json", "logs -n monitor", "check -n monitor"] {
         system.ctl(command).expect(0).never_prints("s3cret");
@@ -143,12 +140,4 @@ fn fall_back_without_a_usable_file(system: &System, prometheus: &str) {
         "scrapes 1 of 1 target",
     ]);
     assert!(!http_get(prometheus, "/api/v1/status/config").1.contains("job_name: mine"));
-}
-
-fn other_websites_cannot_query(prometheus: &str) {
-    let mut browser = TcpStream::connect(prometheus).unwrap();
-    let request = "GET /api/v1/query?query=up HTTP/1.0\r\nOrigin: https://example.com\r\n\r\n";
-    browser.write_all(request.as_bytes()).unwrap();
-    let response = std::io::read_to_string(browser).unwrap();
-    assert!(!response.contains("Access-Control-Allow-Origin"), "{response}");
 }

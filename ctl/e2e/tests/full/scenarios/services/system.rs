@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, TryRecvError};
 
 use redis::Commands;
@@ -13,6 +13,7 @@ use test_support::wait::blocking::{eventually, until};
 use crate::lab_harness::{CommandOutput, Releases, Site};
 
 pub(crate) const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
+pub(crate) const AMTOOL: &str = "amtool --alertmanager.url=http://127.0.0.1:7387";
 
 pub(crate) struct System {
     pub(crate) releases: Releases,
@@ -125,6 +126,15 @@ impl System {
         crate::show(&format!("{} jobs went through the gateways", queue.join().unwrap()));
     }
 
+    pub(crate) fn monitor_data_dir(&self) -> String {
+        format!("/var/lib/paxos-{}-monitor", self.site().lab.name())
+    }
+
+    /// Returns the command that runs `amtool` on the monitor's host, with the monitor's password.
+    pub(crate) fn amtool(&self) -> String {
+        format!("{AMTOOL} --http.config.file={}/client.yml", self.monitor_data_dir())
+    }
+
     pub(crate) fn open_tunnel(&self, component: &str) -> Tunnel {
         let mut command =
             self.site().command(&self.releases.inventory, &["monitor", "page", component]);
@@ -143,6 +153,14 @@ pub(crate) struct Tunnel {
     paxosctl: Child,
     pub(crate) address: String,
     pub(crate) path: String,
+}
+
+impl Tunnel {
+    /// Runs `amtool` on this machine, without a password.
+    pub(crate) fn amtool(&self, args: &[&str]) -> Output {
+        let url = format!("--alertmanager.url=http://{}", self.address);
+        Command::new("amtool").arg(url).args(args).output().unwrap()
+    }
 }
 
 impl Drop for Tunnel {

@@ -130,9 +130,9 @@ impl Installation {
         system.connect(BUSY).set::<_, _, ()>("step", step).unwrap();
         assert_eq!(system.connect(IDLE).get::<_, String>("step").unwrap(), step);
 
-        system.await_status(&["scrapes 5 of 5 targets"]);
-        let add_alert = format!("amtool --alertmanager.url=http://127.0.0.1:7387 alert add {step}");
-        until("Alertmanager listens", || system.site().lab.output(MONITOR, &add_alert).is_ok());
+        system.await_status(&["scrapes 5 of 5 targets", "alertmanager"]);
+        let tunnel = system.open_tunnel("alertmanager");
+        assert!(tunnel.amtool(&["alert", "add", step]).status.success());
         until("the alert arrives", || self.inbox.at("/hook").iter().any(|it| it.contains(step)));
         show(&format!("{step}: gateways and monitor work; {old_hosts:?} run the older release"));
     }

@@ -9,7 +9,6 @@ use super::{Inbox, System, lab};
 use crate::scenarios::monitor::http_get;
 
 const HOOK: &str = "http://hooks.invalid/hook";
-const AMTOOL: &str = "amtool --alertmanager.url=http://127.0.0.1:7387";
 
 struct Alerts<'a> {
     system: &'a System,
@@ -20,7 +19,8 @@ impl Alerts<'_> {
     /// Adds an alert, and returns `sent`, `silenced` or `inhibited`. `labels` starts with its name.
     fn add(&self, labels: &str) -> &'static str {
         let cluster = self.system.site().lab.name();
-        self.system.sh("n1", &format!("{AMTOOL} alert add {labels} cluster={cluster} instance=a"));
+        let amtool = self.system.amtool();
+        self.system.sh("n1", &format!("{amtool} alert add {labels} cluster={cluster} instance=a"));
         let all: Vec<Value> =
             serde_json::from_str(&http_get(&self.tunnel.address, "/api/v2/alerts").1).unwrap();
         let newest = all.iter().max_by_key(|alert| alert["updatedAt"].as_str()).unwrap();
@@ -90,7 +90,7 @@ fn planned_stop_silences_only_its_own_alerts_until_the_next_start() {
     system.ctl("start -n monitor").expect(0);
     assert_eq!(alerts.add("PaxosQuorumLost severity=critical rank=2"), "silenced");
     assert_eq!(alerts.add("PaxosStateDivergence severity=critical rank=1"), "sent");
-    system.sh("n1", &format!("{AMTOOL} silence add -c quiet alertname=DiskIsFull"));
+    system.sh("n1", &format!("{} silence add -c quiet alertname=DiskIsFull", system.amtool()));
     system.ctl("start").expect(0);
     system
         .ctl("status")
