@@ -4,6 +4,7 @@
 mod alerts;
 mod changes;
 mod custom_files;
+mod endpoints;
 pub(super) mod inbox;
 mod long_runs;
 pub(super) mod system;
