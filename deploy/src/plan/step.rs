@@ -228,7 +228,7 @@ impl Step {
             }
             Step::WriteAccess { reloads } => {
                 let text = match role {
-                    Role::Gateway => "send the member addresses and their CA, if any",
+                    Role::Gateway => "send the member addresses, their CA and `scrape_from`",
                     Role::Monitor => "send the scrape targets and alert receivers",
                     Role::Node if *reloads => "reload the access settings without a restart",
                     Role::Node => "write the access settings",
