@@ -223,7 +223,10 @@ impl MonitoredCluster<'_> {
         let rules = site.path(".monitor/prometheus/rules");
         std::fs::create_dir_all(&rules).unwrap();
         std::fs::write(rules.join("early.yml"), early).unwrap();
-        site.ctl(&inventory, &["monitor", "render"]).expect(0).prints("prometheus --config.file=");
+        site.ctl(&inventory, &["monitor", "render"])
+            .expect(0)
+            .prints("prometheus --config.file=")
+            .prints("--web.cors.origin=^$");
         let prometheus = Prometheus::rendered_in(&site.path(".monitor"));
         MonitoredCluster { site, cluster, inventory, prometheus }
     }

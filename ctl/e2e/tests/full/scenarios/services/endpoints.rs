@@ -101,12 +101,12 @@ fn other_accounts_and_web_pages_cannot_use_the_monitor() {
     };
     system.write_inventory(&[1], &services(""));
     system.ctl("up --yes").expect(0);
-    until("Prometheus scrapes Alertmanager, and sends it an alert", || {
-        inbox.at("/s3cret").iter().any(|it| it.contains("Mine"))
-    });
     system.await_status(&["scrapes 2 of 2 targets", "runs prometheus, grafana, alertmanager"]);
 
     other_account_is_rejected(&system);
+    until("Prometheus scrapes Alertmanager, and sends it an alert", || {
+        inbox.at("/s3cret").iter().any(|it| it.contains("Mine"))
+    });
     tunnel_serves_only_its_owner(&system);
 
     // `listen` publishes Prometheus and Grafana, but never Alertmanager.
