@@ -190,7 +190,7 @@ fn monitor_with_a_full_disk_sends_one_critical_message_and_no_heartbeat() {
     let Some(lab) = MonitoredSystem::new("blind", &[(MONITOR, MONITOR_DISK)]) else { return };
     let cause = || {
         fill_disk(&lab.system, MONITOR, MONITOR_DISK);
-        lab.system.await_status(&["no heartbeat"]);
+        lab.system.await_degraded(&["is not sending heartbeats"]);
         lab.switch_off(&NODES);
     };
     let beats = || lab.inbox.at("/beat").len();
