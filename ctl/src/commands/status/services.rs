@@ -90,7 +90,7 @@ pub(super) fn find_outdated(inventory: &Inventory, observations: &Observations) 
         if role::settings::access(&members, host).is_ok_and(|it| it.revision != status.revision) {
             let outdated = match sample.role {
                 Role::Monitor => "targets or receivers",
-                Role::Gateway => "members or CA",
+                Role::Gateway => "members, CA or scrape_from",
             };
             let cause = format!("{name} is missing the current {outdated}");
             let problem = Problem::new(Severity::Warning, cause).about(name);

@@ -277,7 +277,7 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.ctl("up --new-ca").expect(0);
     system.ctl("up -n n2 --allow lockout").expect(0);
     until("the hint appears", || {
-        system.ctl("status").stdout.contains("gw is missing the current members or CA")
+        system.ctl("status").stdout.contains("gw is missing the current members, CA or scrape_from")
     });
     system.ctl("up --no-restart").expect(0);
     system.ctl("status").never_prints("is missing");
