@@ -11,6 +11,7 @@
 //! Only the entries after the first slot not known to be chosen are kept in memory.
 
 mod evidence;
+pub mod users;
 
 use std::collections::BTreeMap;
 use std::fs::File;

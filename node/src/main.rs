@@ -17,7 +17,7 @@ use node::consensus_thread::admin::{self, Rejection};
 use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::lockout::LockoutError::{Diverged, Removed};
 use node::disk::{DataDirError, MEMBERS_COPY, lockout, skipped};
-use node::snapshot::backup;
+use node::snapshot::{backup, users};
 use node::{diagnosis, disaster_recovery, skipping, startup};
 use paxos::Slot;
 use service::Runner;
@@ -92,6 +92,13 @@ enum Action {
 enum BackupAction {
     /// Verify a backup file and describe it as JSON. Needs no settings file.
     Check { file: PathBuf },
+    /// Print, as JSON, the users in a backup file or in a stopped node's data directory, with the
+    /// digests of their passwords. Prints `null` if the node has never started. Needs no settings
+    /// file.
+    Users { path: PathBuf },
+    /// Write a copy of a backup file to stdout, with the users that are given as JSON on stdin.
+    /// Needs no settings file.
+    ReplaceUsers { file: PathBuf },
     /// Write the snapshot that covers the slots below SLOT to stdout: a line of JSON, the file, and
     /// its digest.
     Send {
@@ -200,8 +207,9 @@ fn run_service(runner: &Runner, verb: Option<Action>, is_check_only: bool) -> Re
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    if let Some(Action::Backup(BackupAction::Check { file })) = &cli.verb {
-        print_line(&serde_json::to_string(&backup::check(file)?)?);
+    if let Some(Action::Backup(verb)) = &cli.verb
+        && run_without_settings(verb)?
+    {
         return Ok(ExitCode::SUCCESS);
     }
     let path = cli.config.context("no settings file given: pass --config PATH")?;
@@ -299,10 +307,34 @@ fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Response> {
     response.with_context(error_message)
 }
 
+/// Runs `verb` and returns true, unless it needs the node's settings.
+fn run_without_settings(verb: &BackupAction) -> Result<bool> {
+    match verb {
+        BackupAction::Check { file } => print_line(&serde_json::to_string(&backup::check(file)?)?),
+        BackupAction::Users { path } if path.is_dir() => {
+            print_line(&serde_json::to_string(&disaster_recovery::users::read(path)?)?)
+        }
+        BackupAction::Users { path } => {
+            print_line(&serde_json::to_string(&users::read_backup(path)?)?)
+        }
+        BackupAction::ReplaceUsers { file } => {
+            let new = serde_json::from_reader(std::io::stdin().lock());
+            let new = new.context("cannot read the users from stdin")?;
+            users::replace(file, new, &mut std::io::stdout().lock())?;
+        }
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
 fn run_backup(verb: BackupAction, config: &NodeConfig, path: &Path) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let json = match verb {
-        BackupAction::Check { .. } => unreachable!("handled before the settings are read"),
+        BackupAction::Check { .. }
+        | BackupAction::Users { .. }
+        | BackupAction::ReplaceUsers { .. } => {
+            unreachable!("handled before the settings are read")
+        }
         BackupAction::Send { slot, dir } => {
             let dir = dir.unwrap_or_else(|| config.data_dir.join(node::disk::SNAPSHOT_DIR));
             let (file, snapshot_info) =

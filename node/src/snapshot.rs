@@ -22,6 +22,7 @@ mod receiver;
 mod renewal;
 mod schedule;
 mod sender;
+pub mod users;
 mod worker;
 
 use std::collections::BTreeMap;

@@ -21,7 +21,7 @@ pub struct BackupFacts {
     /// Time of the last write according to the leader's wall clock, in milliseconds since the Unix
     /// epoch.
     pub time_ms: u64,
-    /// The user names, sorted. A restore recreates these users with their passwords.
+    /// The user names, sorted.
     #[serde(deserialize_with = "read_names")]
     pub users: Vec<String>,
 }

@@ -51,6 +51,37 @@ pub struct User {
     pub fingerprints: Vec<String>,
 }
 
+/// The users as the store holds them, with the digests of their passwords. Unlike a [`UserList`],
+/// this is enough to recreate them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredUsers {
+    /// See [`UserList::revision`].
+    pub revision: u32,
+    pub users: BTreeMap<String, StoredUser>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredUser {
+    pub rules: String,
+    /// Maps the revision that added each password to its hex SHA-256 digest.
+    pub passwords: BTreeMap<u32, String>,
+}
+
+/// The report of `paxos-node backup users`: the users in a backup or in a stopped node's data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsersOnDisk {
+    pub stored: StoredUsers,
+    /// Time of the last write according to the leader's wall clock, in milliseconds since the Unix
+    /// epoch.
+    pub time_ms: u64,
+    /// The number of voters in the newest configuration.
+    pub voters: usize,
+    /// True if the data belongs to a voter and holds everything that it has accepted: it is neither
+    /// corrupt nor known to be stale. Every acknowledged change is on one of any majority of such
+    /// disks.
+    pub counts_for_quorum: bool,
+}
+
 /// Shortens the hex SHA-256 digest of a password to its first 16 digits.
 pub fn fingerprint(digest: &str) -> String {
     digest.chars().take(16).collect()

@@ -160,11 +160,18 @@ pub(crate) fn undo_format(dir: &Path) {
 /// Reads this node's identity and checks that it matches the settings.
 pub fn load(config: &NodeConfig) -> Result<Identity> {
     let expected = parse_cluster_uuid(config)?;
-    let (dir, path) = (&config.data_dir, config.data_dir.join(IDENTITY));
+    let (identity, path) = (read(&config.data_dir)?, config.data_dir.join(IDENTITY));
+    check_owner(&path, (identity.cluster, identity.id), (expected, NodeId(config.id)))?;
+    Ok(identity)
+}
+
+/// Reads the identity in a data directory, whichever node it belongs to.
+pub(crate) fn read(dir: &Path) -> Result<Identity> {
+    let path = dir.join(IDENTITY);
     let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             ensure_not_partly_formatted(dir)?;
-            bail!(Unformatted(dir.clone()));
+            bail!(Unformatted(dir.to_owned()));
         }
         file => file.with_context(error_context("open", &path))?,
     };
@@ -178,9 +185,7 @@ pub fn load(config: &NodeConfig) -> Result<Identity> {
     }
     let mut text = Vec::new();
     file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).map_err(|error| read_error(&path, error))?;
-    let identity = decode(&path, &text)?;
-    check_owner(&path, (identity.cluster, identity.id), (expected, NodeId(config.id)))?;
-    Ok(identity)
+    decode(&path, &text)
 }
 
 pub fn check_owner(

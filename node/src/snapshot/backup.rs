@@ -53,14 +53,19 @@ impl Snapshots {
 
 /// Reads an entire backup and verifies it just as a node starting from it would.
 pub fn check(path: &Path) -> Result<CheckedBackup> {
-    let name = path.file_name().and_then(|name| name.to_str());
-    let name = name.ok_or_else(|| anyhow!("cannot check {}: it is not a file", path.display()))?;
-    let dir = path.parent().filter(|dir| *dir != Path::new(""));
-    let disk = RealDisk::open_to_read(dir.unwrap_or(Path::new(".")))?;
+    let (disk, name) = locate(path)?;
     let store_version_newest = store_versions().newest;
     let facts = read_backup_facts(&disk, name)?;
     let (_, _, configuration, _) = file::open(&disk, name)?;
     Ok(CheckedBackup { facts, store_version_newest, members: members(&configuration) })
+}
+
+/// Returns the directory that holds a backup, and the backup's name in it.
+pub(super) fn locate(path: &Path) -> Result<(RealDisk, &str)> {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let name = name.ok_or_else(|| anyhow!("cannot read {}: it is not a file", path.display()))?;
+    let dir = path.parent().filter(|dir| *dir != Path::new(""));
+    Ok((RealDisk::open_to_read(dir.unwrap_or(Path::new(".")))?, name))
 }
 
 pub(crate) fn members(configuration: &Configuration) -> Vec<SurveyedMember> {

@@ -30,9 +30,9 @@ use store::{Loader, SnapshotHead};
 /// `snapshot.rs`. Backups use this format, so once a version has been released, all later releases
 /// must be able to read it.
 const VERSION: u8 = 8;
-const HEAD: u8 = b'H';
-const CHUNK: u8 = b'C';
-const END: u8 = b'E';
+pub(super) const HEAD: u8 = b'H';
+pub(super) const CHUNK: u8 = b'C';
+pub(super) const END: u8 = b'E';
 const PREFIX: &str = "snapshot-";
 /// Prefix of files that are being received. They survive a restart, so that the transfer can
 /// resume.
@@ -76,7 +76,7 @@ pub(super) fn name_of(below: Slot) -> String {
 }
 
 /// Parses the slot from a complete snapshot's file name. Returns `None` for all other files.
-fn slot_of(name: &str) -> Option<Slot> {
+pub(super) fn slot_of(name: &str) -> Option<Slot> {
     name.strip_prefix(PREFIX)?.parse().ok().map(Slot)
 }
 
@@ -380,6 +380,21 @@ impl Frames {
     }
 }
 
+/// Returns the payload of a file's first frame.
+pub(super) fn encode_head(
+    below: Slot,
+    configuration: &Configuration,
+    head: &(SnapshotHead, Order),
+) -> io::Result<Vec<u8>> {
+    borsh::to_vec(&(VERSION, below, configuration, head))
+}
+
+/// Returns the bytes that precede the payload of frame `number`.
+pub(super) fn frame_header(number: u64, kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
+    let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
+    borsh::to_vec(&(kind, length, checksum(number, kind, payload)))
+}
+
 fn checksum(number: u64, kind: u8, bytes: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(&number.to_le_bytes());
@@ -434,7 +449,7 @@ impl Writer {
         // Make the new name durable before overwriting the old content. Otherwise a power failure
         // could leave the new data in a file with the old name.
         sync_directory(&**disk)?;
-        writer.frame(HEAD, &borsh::to_vec(&(VERSION, below, configuration, head))?)?;
+        writer.frame(HEAD, &encode_head(below, configuration, head)?)?;
         Ok(writer)
     }
 
@@ -454,8 +469,7 @@ impl Writer {
     }
 
     fn frame(&mut self, kind: u8, bytes: &[u8]) -> io::Result<()> {
-        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        let header = borsh::to_vec(&(kind, length, checksum(self.number, kind, bytes)))?;
+        let header = frame_header(self.number, kind, bytes)?;
         self.number += 1;
         self.file.append(&header)?;
         self.file.append(bytes)

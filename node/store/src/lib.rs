@@ -45,5 +45,5 @@ pub use state::{
     Applying, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Limits, LoadError,
     Loader, Part, PartOutcome, PastDeadline, Reading, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST,
     ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreStats, TooManySessions, Unfinished,
-    User, UserChange, UserId, Users, UsersError, UsersRequest,
+    User, UserChange, UserId, UserReplacement, Users, UsersError, UsersRequest,
 };

@@ -40,7 +40,7 @@ pub(crate) use limits::{BRIEF_STEPS, ORDINARY_STEPS};
 pub use long_writes::{Part, PartOutcome};
 pub(crate) use read::View;
 pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
-pub use snapshot::{LoadError, Loader, SnapshotHead};
+pub use snapshot::{LoadError, Loader, SnapshotHead, UserReplacement};
 pub use users::{Digest, User, UserChange, UserId, Users, UsersError, UsersRequest};
 pub(crate) use write::Db;
 

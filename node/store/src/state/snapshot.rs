@@ -11,8 +11,10 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Buf;
 use rules::required;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::Store;
+use super::users::REVISION_KEY;
+use super::{Store, Users};
 use crate::keyspace::{
     Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, Secret, USERS,
     with_default_encoding,
@@ -188,8 +190,7 @@ impl Loader {
 
     /// Consumes and loads the first piece in `bytes`. Returns `None` if it is invalid.
     fn add_piece(&mut self, bytes: &mut &[u8]) -> Option<()> {
-        let (kind, expires) = (bytes.try_get_u8().ok()?, ExpiresAt(bytes.try_get_u64_le().ok()?));
-        let (key, value) = (take_string(bytes)?, take_string(bytes)?);
+        let Piece { kind, expires, key, value } = Piece::take(bytes)?;
         if kind != ELEMENT {
             self.complete_collection();
         }
@@ -247,6 +248,79 @@ impl Loader {
             }
             false => Err(LoadError::StateHash { found, promised }),
         }
+    }
+}
+
+/// Replaces the users in a snapshot without holding its data in memory. The new snapshot consists of
+/// [`UserReplacement::head`], the chunks that [`UserReplacement::keep`] returns, and
+/// [`UserReplacement::last_chunk`]. The same snapshot and users always give the same bytes.
+pub struct UserReplacement {
+    /// Computes the new state hash.
+    loader: Loader,
+    last_chunk: Vec<u8>,
+    /// The users are in the last database, so nothing after their first piece is kept.
+    has_reached_users: bool,
+}
+
+impl UserReplacement {
+    pub fn new(mut head: SnapshotHead, version: u32, users: &Users) -> UserReplacement {
+        let mut last_chunk = Vec::new();
+        let mut add = |kind, key: &[u8], value: &[u8]| {
+            put_piece(&mut last_chunk, kind, with_default_encoding(key, value, ExpiresAt::NEVER));
+        };
+        add(DATABASE, b"", &[USERS]);
+        let revision = (REVISION_KEY, borsh::to_vec(&users.revision()));
+        let records = users.iter().map(|user| (user.name.as_bytes(), borsh::to_vec(user)));
+        for (key, value) in records.chain([revision]) {
+            let value = value.expect("a user is small enough to serialize");
+            add(with_default_encoding(key, &value, ExpiresAt::NEVER).form.number(), key, &value);
+        }
+        // A store without a secret takes one from its first log entry, and would then no longer
+        // find the records that it already has.
+        if Secret(head.secret) == Secret::default() {
+            head.secret = xxh3_64(&last_chunk).max(1);
+        }
+        let loader = Loader::for_verification(head, version);
+        UserReplacement { loader, last_chunk, has_reached_users: false }
+    }
+
+    /// Takes the old snapshot's next chunk, and returns the part of it that precedes the users.
+    pub fn keep<'a>(&mut self, chunk: &'a [u8]) -> Result<&'a [u8], LoadError> {
+        let (mut rest, mut byte) = (chunk, 0);
+        while !self.has_reached_users && !rest.is_empty() {
+            let piece = Piece::take(&mut rest).ok_or(LoadError::Chunk { byte })?;
+            match piece.kind == DATABASE && piece.value == [USERS] {
+                true => self.has_reached_users = true,
+                false => byte = chunk.len() - rest.len(),
+            }
+        }
+        self.loader.add(&chunk[..byte])?;
+        Ok(&chunk[..byte])
+    }
+
+    pub fn last_chunk(&self) -> &[u8] {
+        &self.last_chunk
+    }
+
+    /// Returns the new snapshot's header. Call this after the last [`UserReplacement::keep`].
+    pub fn head(mut self) -> Result<SnapshotHead, LoadError> {
+        self.loader.add(&self.last_chunk)?;
+        Ok(SnapshotHead { state_hash: self.loader.store.state_hash(), ..self.loader.head })
+    }
+}
+
+struct Piece<'a> {
+    kind: u8,
+    expires: ExpiresAt,
+    key: &'a [u8],
+    value: &'a [u8],
+}
+
+impl<'a> Piece<'a> {
+    /// Consumes the first piece in `bytes`. Returns `None` if it is truncated.
+    fn take(bytes: &mut &'a [u8]) -> Option<Piece<'a>> {
+        let (kind, expires) = (bytes.try_get_u8().ok()?, ExpiresAt(bytes.try_get_u64_le().ok()?));
+        Some(Piece { kind, expires, key: take_string(bytes)?, value: take_string(bytes)? })
     }
 }
 

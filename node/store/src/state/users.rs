@@ -17,7 +17,7 @@ use crate::resp::{Command, CommandBuf};
 /// Maximum number of users. They need a separate limit, because they do not count toward the data
 /// limit.
 const USERS_MAX: usize = 1_000;
-const REVISION_KEY: &[u8] = b"";
+pub(super) const REVISION_KEY: &[u8] = b"";
 
 /// Identifies a user together with one of their passwords, so a user has two IDs during a password
 /// rotation. The number is the revision that added the password, and is therefore never reused.
@@ -97,6 +97,44 @@ impl UsersRequest {
 }
 
 impl Users {
+    /// Returns `None` if a user's rules are invalid.
+    pub fn new(revision: u32, users: Vec<User>) -> Option<Users> {
+        let mut all = Users { revision, ..Users::default() };
+        for user in users {
+            let permissions = Permissions::parse(&user.rules).ok()?;
+            all.users.push((user, permissions));
+        }
+        all.users.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+        for (index, (user, _)) in all.users.iter().enumerate() {
+            all.index_by_id.extend(user.passwords.iter().map(|(user_id, _)| (*user_id, index)));
+        }
+        Some(all)
+    }
+
+    /// Returns the users after a [`UsersRequest::command`], or `None` if it changes nothing. This
+    /// lets a tool follow the users through a log without holding the data.
+    pub fn after_request(&self, command: Command<'_>) -> Option<Users> {
+        let (name, changed) = self.evaluate(command).ok()??;
+        let others = self.iter().filter(|user| user.name != name).cloned();
+        Users::new(self.revision + 1, others.chain(changed).collect())
+    }
+
+    /// Returns the name of the user that a request changes, and the user after the change. Returns
+    /// `None` for a request that only lists the users.
+    fn evaluate(&self, command: Command<'_>) -> Result<Option<(String, Option<User>)>, UsersError> {
+        let request = borsh::from_slice(command.words().nth(1).unwrap_or_default())
+            .map_err(|_| UsersError::Invalid("the request is malformed".to_owned()))?;
+        let UsersRequest::Change { revision, name, change } = request else { return Ok(None) };
+        if revision != self.revision {
+            return Err(UsersError::TryAgain(format!(
+                "the users are at revision {}, not {revision}: list them again",
+                self.revision
+            )));
+        }
+        let changed = self.user_after_change(&name, change).map_err(UsersError::Invalid)?;
+        Ok(Some((name, changed)))
+    }
+
     /// The number of changes made to the users so far.
     pub fn revision(&self) -> u32 {
         self.revision
@@ -198,20 +236,12 @@ impl Store {
         command: Command<'_>,
     ) -> Result<(), UsersError> {
         self.begin_command(applying);
-        let request = borsh::from_slice(command.words().nth(1).unwrap_or_default())
-            .map_err(|_| UsersError::Invalid("the request is malformed".to_owned()))?;
-        let UsersRequest::Change { revision, name, change } = request else { return Ok(()) };
-        if revision != self.users.revision {
-            return Err(UsersError::TryAgain(format!(
-                "the users are at revision {}, not {revision}: list them again",
-                self.users.revision
-            )));
-        }
-        match self.users.user_after_change(&name, change).map_err(UsersError::Invalid)? {
+        let Some((name, changed)) = self.users.evaluate(command)? else { return Ok(()) };
+        match changed {
             Some(user) => self.put_users_record(name.as_bytes(), user),
             None => _ = self.keyspace.remove(USERS, name.as_bytes()),
         }
-        self.put_users_record(REVISION_KEY, revision + 1);
+        self.put_users_record(REVISION_KEY, self.users.revision + 1);
         self.users = self.read_users().expect("every user record was validated");
         Ok(())
     }
@@ -227,21 +257,15 @@ impl Store {
 
     /// Parses the user records. Returns `None` if any of them is invalid.
     pub(super) fn read_users(&self) -> Option<Arc<Users>> {
-        let mut all = Users::default();
+        let (mut revision, mut users) = (0, Vec::new());
         for (_, record) in self.keyspace.database(USERS).table.iter_from(0) {
             let value = record.string().ok()?.value;
             if record.key() == REVISION_KEY {
-                all.revision = borsh::from_slice(value).ok()?;
+                revision = borsh::from_slice(value).ok()?;
             } else {
-                let user: User = borsh::from_slice(value).ok()?;
-                let permissions = Permissions::parse(&user.rules).ok()?;
-                all.users.push((user, permissions));
+                users.push(borsh::from_slice(value).ok()?);
             }
         }
-        all.users.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
-        for (index, (user, _)) in all.users.iter().enumerate() {
-            all.index_by_id.extend(user.passwords.iter().map(|(user_id, _)| (*user_id, index)));
-        }
-        Some(Arc::new(all))
+        Users::new(revision, users).map(Arc::new)
     }
 }
