@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers};
 use crate::layout::{self, IDENTITY, RECOVERY, SET_ASIDE_PREFIX, TOMBSTONE, UNFINISHED_BACKUP};
-use crate::protocol::{Data, DataDirectory, Failure, Identity, Output, Retire, Wipe};
+use crate::protocol::{Data, DataDirectory, Failure, Identity, Output, ReadUsers, Retire, Wipe};
 use crate::site::Site;
 use crate::state::data_dir_in;
 use crate::{diagnosis, install, node, process, supervisor, volume};
@@ -187,6 +187,13 @@ pub(crate) fn stored_versions(site: &Site) -> Option<config::StoreVersions> {
         &node::run_binary_checked(site, &["stored-versions"], IDENTITY_TIMEOUT).ok()?,
     )
     .ok()
+}
+
+pub(crate) fn read_users(site: &Site, request: &ReadUsers, timeout: Duration) -> Result<Output> {
+    let binary = site.deploy.path.join(layout::release(&request.release));
+    let mut command = site.account()?.command(binary);
+    command.args(["backup", "users", "--", &request.directory]);
+    site.as_node(|| process::run(&mut command, "", timeout))
 }
 
 pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {

@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Increment this whenever a message changes.
-pub const VERSION: u32 = 14;
+pub const VERSION: u32 = 15;
 /// The first line that `serve` prints consists of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -98,6 +98,7 @@ requests! {
     Connect -> Reachability, needs_lock: false;
     Exec -> Output, needs_lock: false;
     AskNode -> Output, needs_lock: false;
+    ReadUsers -> Output, needs_lock: false;
     Download -> Downloaded, needs_lock: false;
     Bootstrap -> (), needs_lock: false;
     TestReboot -> (), needs_lock: false;
@@ -146,7 +147,7 @@ impl AnyRequest {
             | AnyRequest::WriteCustomFiles(WriteCustomFiles(Some(text))) => {
                 30 + text.0.len() as u64 / BYTES_PER_SECOND_MIN
             }
-            AnyRequest::Wipe(_) => 3600,
+            AnyRequest::Wipe(_) | AnyRequest::ReadUsers(_) => 3600,
             // Effectively unlimited: a stalled download is aborted much earlier, and `logs -f` runs
             // until the user interrupts it.
             AnyRequest::Download(_) | AnyRequest::ReadLogs(ReadLogs { follows: true, .. }) => {

@@ -182,6 +182,16 @@ pub struct AskNode {
     pub seconds: u64,
 }
 
+/// Runs `paxos-node backup users` on a directory with a node's data, as the node's account. Unlike
+/// [`AskNode`], this needs no deployment, and can use a newer release than the one that wrote the
+/// data.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReadUsers {
+    /// The name of a release on the host.
+    pub release: String,
+    pub directory: String,
+}
+
 /// Like [`AskNode`], for `backup send` and `backup log`. Streams the file that they print.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Download {
