@@ -266,7 +266,7 @@ fn each_operation_asks_about_each_risk_of_each_role() {
         ("stop", Operation::Stop { quorum: Quorum::MayBeLost }),
         ("destroy", Operation::Destroy),
         ("member", Operation::Member(MemberChange::Add("n4"))),
-        ("restore", Operation::Restore { file, set_aside: true, is_drill: false }),
+        ("restore", Operation::Restore { file, set_aside: true, is_drill: false, user_risks: &[] }),
         ("skip", Operation::Skip { unchecked: &[] }),
     ];
     for &(_, role) in Role::WORDS {

@@ -41,6 +41,8 @@ pub enum Operation<'a> {
         file: &'a BackupFile,
         set_aside: bool,
         is_drill: bool,
+        /// The risks of starting a cluster with the users in `file`.
+        user_risks: &'a [Risk],
     },
     Skip {
         unchecked: &'a [String],
@@ -222,6 +224,11 @@ impl<'a> Request<'a> {
             Group::Service(host) => service::risks(self, host, &facts[&host.id], &plan.hosts[0]),
         };
         plan.risks.extend(further_risks);
+        if let Operation::Restore { user_risks, .. } = self.operation
+            && super::restore::copies_backup(&plan)
+        {
+            plan.risks.extend(user_risks.iter().cloned());
+        }
         Ok(plan)
     }
 

@@ -98,6 +98,11 @@ pub fn restore(
     Ok(plan)
 }
 
+/// Returns false for a plan that only starts the remaining nodes of an interrupted restore.
+pub(super) fn copies_backup(plan: &Plan) -> bool {
+    plan.hosts.iter().flat_map(|host| &host.steps).any(|step| matches!(step, Step::CopyBackup(_)))
+}
+
 /// Like `up`, but without the test backup. After a disaster, the backup storage may be down too.
 fn up_without_backup(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let mut plan = up(desired, facts)?;
