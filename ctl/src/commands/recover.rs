@@ -35,6 +35,9 @@ use crate::job::{self, Context};
 /// confirmation phrase. Finally, it starts a new cluster with this data on all hosts in the
 /// inventory. The old data is kept on the hosts, in directories named `replaced-TIME`.
 ///
+/// The lost writes may include the removal of a user or password. The command therefore lists the
+/// users, and you decide: pass `--allow revoked-access` to keep them, or `--users none`.
+///
 /// If the command is interrupted, run it again.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -169,14 +172,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         file: BackupFile::open(&path)?,
         set_aside: true,
         start: &args.start,
-        confirm: &|| {
+        confirm: &|file| {
             let question = format!(
                 "`{paxosctl} {start_old_nodes}` restarts the old nodes. Start a new cluster {name} \
-                 with this data and its users instead?"
+                 with this data and these users instead?"
             );
             confirm(question, corruption.is_some())?;
             let marker = backup_file::unfinished_marker(&path);
-            files::write_atomically(&marker, "")
+            files::write_atomically(&marker, file.name())
         },
         lost: report.lost,
         previous: recover.previous,
@@ -218,10 +221,11 @@ fn interrupted_backup(
         Some(out) => Some(out.to_owned()),
         None => backup_file::list(Path::new("."), series)?.pop(),
     };
-    let is_unfinished =
-        |path: &PathBuf| path.exists() && backup_file::unfinished_marker(path).exists();
-    let Some(path) = path.filter(is_unfinished) else { return Ok(None) };
-    Ok((BackupFile::open(&path)?.name() == name).then_some(path))
+    let Some(path) = path.filter(|path| path.exists()) else { return Ok(None) };
+    let Ok(marked) = std::fs::read_to_string(backup_file::unfinished_marker(&path)) else {
+        return Ok(None);
+    };
+    Ok((marked == name || BackupFile::open(&path)?.name() == name).then_some(path))
 }
 
 struct Recover<'a> {
@@ -279,7 +283,7 @@ impl Recover<'_> {
             let location = format!("{} ({} keys)", path.display(), facts.keys);
             let report = Report { merged, ..report };
             let explanation = report.explain(&location, backup_file::last_write(&facts));
-            Ok((explanation + &backup_file::describe_restored_users(Some(&facts)), report))
+            Ok((explanation, report))
         };
         match stop_and_save.await {
             Ok(executed_plan) => Ok(executed_plan),

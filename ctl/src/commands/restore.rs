@@ -1,3 +1,5 @@
+mod users;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use deploy::remote::fleet::Fleet;
 use deploy::remote::ssh::quote_path;
 use serde_json::json;
 
+use self::users::{Choice, Prepared};
 use crate::apply::{self, Change, LockWait, apply};
 use crate::cli;
 use crate::cluster;
@@ -27,7 +30,10 @@ use crate::job::Context;
 
 /// Start a new cluster from a backup.
 ///
-/// The cluster runs on the hosts in the inventory, with the users and passwords from the backup.
+/// The cluster runs on the hosts in the inventory. It keeps the users from the data that it
+/// replaces, so removed users and old passwords do not return. If the hosts no longer know the
+/// current users, the command lists the newest ones that it can find, and you decide: pass
+/// `--allow revoked-access` to restore them, or `--users none` to restore only the data.
 ///
 /// The new cluster has a new identity, so nodes of the old cluster cannot join it. The command
 /// refuses to run if a host already holds data, unless you pass `--set-aside` to move that data to
@@ -56,6 +62,9 @@ pub struct StartOptions {
     /// using such a member's address.
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
     pub stopped: Vec<String>,
+    /// Which users the new cluster gets.
+    #[arg(long, value_name = "WHICH", value_enum, default_value_t)]
+    users: Choice,
     /// Maximum time to wait for the nodes to load the data and elect a leader.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = cli::duration)]
     settle: Duration,
@@ -95,10 +104,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let facts = survey_all(&fleet).await?;
     let content = found.as_ref().map_or_else(|| "content unknown".to_owned(), describe);
     let question = format!(
-        "Start cluster {} with the data and users from this backup ({content})?",
+        "Start cluster {} with these users and the data from this backup ({content})?",
         inventory.cluster.name
     );
-    context.ui.say(backup_file::describe_restored_users(found.as_ref().map(|found| &found.facts)));
     let desired = DesiredState {
         inventory: &inventory,
         releases: &releases,
@@ -110,7 +118,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         file,
         set_aside: args.set_aside,
         start: &args.start,
-        confirm: &|| context.ui.confirm(&question),
+        confirm: &|_| context.ui.confirm(&question),
         lost: lost_members::outside_inventory(&inventory, &facts),
         previous: PreviousCluster::of(&inventory, &facts),
         source: Source::of(args.drill, found.as_ref(), context),
@@ -169,7 +177,8 @@ pub struct Restore<'a> {
     pub file: BackupFile,
     pub set_aside: bool,
     pub start: &'a StartOptions,
-    pub confirm: &'a dyn Fn() -> Result<()>,
+    /// Prompts the user. The argument is the file that the hosts will receive.
+    pub confirm: &'a dyn Fn(&BackupFile) -> Result<()>,
     /// Members of the old cluster that must not be running when the new cluster starts.
     pub lost: Vec<LostMember>,
     pub previous: PreviousCluster,
@@ -184,13 +193,12 @@ impl Restore<'_> {
     /// Plans, confirms and executes the restore on all hosts, and suggests the next steps.
     pub async fn run(&self, context: &Context, fleet: &Fleet) -> Result<()> {
         let (inventory, lock) = (self.desired.inventory, &self.start.lock);
-        let is_drill = matches!(self.source, Source::MayRun);
-        let operation =
-            Operation::Restore { file: &self.file, set_aside: self.set_aside, is_drill };
-        let request =
-            apply::request(context, operation, *self.desired, inventory.all_hosts().collect());
+        let prepared = users::prepare(self, context, fleet).await?;
+        let request = self.request(context, &prepared.file, &prepared.risks);
+        let change = PreparedRestore { restore: self, prepared: &prepared };
         let mut applied =
-            apply(context, &request, fleet, lock, &self.command_line().to_string(), self).await?;
+            apply(context, &request, fleet, lock, &self.command_line().to_string(), &change)
+                .await?;
         applied.tolerate_failures(context);
         monitor::update_scrape_targets(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
@@ -200,13 +208,30 @@ impl Restore<'_> {
         Ok(())
     }
 
+    fn request<'a>(
+        &'a self,
+        context: &'a Context,
+        file: &'a BackupFile,
+        user_risks: &'a [Risk],
+    ) -> Request<'a> {
+        let (set_aside, is_drill) = (self.set_aside, matches!(self.source, Source::MayRun));
+        let operation = Operation::Restore { file, set_aside, is_drill, user_risks };
+        let hosts = self.desired.inventory.all_hosts().collect();
+        apply::request(context, operation, *self.desired, hosts)
+    }
+
     /// Returns the command line that performs this restore, and therefore also resumes it after an
     /// interruption. It is recorded in the audit log, where `status` finds it.
     fn command_line(&self) -> Command {
         let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
         let option = if self.set_aside { "--set-aside " } else { "" };
         let drill = if matches!(self.source, Source::MayRun) { "--drill " } else { "" };
-        Verb::Restore.with(format!("{option}{drill}{}", quote_path(&path)))
+        let users = match self.start.users {
+            Choice::Newest => "",
+            Choice::Backup => "--users backup ",
+            Choice::None => "--users none ",
+        };
+        Verb::Restore.with(format!("{option}{drill}{users}{}", quote_path(&path)))
     }
 
     /// Returns an error if a member of the old cluster is running. Otherwise returns the names of
@@ -232,39 +257,46 @@ impl Restore<'_> {
     }
 }
 
-impl Change for Restore<'_> {
+/// A restore whose users have been chosen.
+struct PreparedRestore<'a> {
+    restore: &'a Restore<'a>,
+    prepared: &'a Prepared,
+}
+
+impl Change for PreparedRestore<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         Error::merge(errors.to_vec())?;
         request.draft(Group::Nodes, facts)
     }
 
     fn accepted_risks(&self) -> &[Risk] {
-        self.accepted_risks
+        self.restore.accepted_risks
     }
 
     fn record_node_changes(&self, _: &Context) {
         // Ignore the error: only `recover` writes this marker file, so it does not exist after a
         // plain `restore`.
-        let _ = std::fs::remove_file(backup_file::unfinished_marker(&self.file.path));
+        let _ = std::fs::remove_file(backup_file::unfinished_marker(&self.restore.file.path));
     }
 
     fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
-        (self.confirm)()?;
+        (self.restore.confirm)(&self.prepared.file)?;
         // Record the cluster as created now, so that a later `up` does not silently create an empty
         // cluster if this command is interrupted.
-        created::record(context, self.desired.inventory);
+        created::record(context, self.restore.desired.inventory);
         Ok(())
     }
 
     fn health_timeout(&self) -> Duration {
-        self.start.settle
+        self.restore.start.settle
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         // Check again, because the user may have answered the prompt hours after the first check.
         // Lost hosts may have booted since then, and their nodes may be serving clients again.
-        self.ensure_stopped(run.fleet).await?;
-        run.resume = self.command_line().into();
+        self.restore.ensure_stopped(run.fleet).await?;
+        self.prepared.ensure_not_outdated(self.restore, run.fleet).await?;
+        run.resume = self.restore.command_line().into();
         run.execute().await
     }
 }
@@ -297,7 +329,7 @@ mod tests {
             file: BackupFile::default(),
             set_aside: true,
             start: &StartOptions::from_arg_matches(&options).unwrap(),
-            confirm: &|| Ok(()),
+            confirm: &|_| Ok(()),
             lost: vec![LostMember {
                 name: "n2".to_owned(),
                 http: "127.0.0.1:1".to_owned(),
@@ -312,7 +344,8 @@ mod tests {
         let plan = plan::stop(inventory, &[], &AllFacts::new(), Quorum::MayBeLost, false).unwrap();
         let progress = Progress::new(|_| ());
         let run = Run::new(inventory, &plan, &fleet, &progress);
-        let error = restore.execute(run).await.unwrap_err();
+        let change = PreparedRestore { restore: &restore, prepared: &Prepared::default() };
+        let error = change.execute(run).await.unwrap_err();
         assert_eq!(error.host.as_deref(), Some("n2"), "{error}");
     }
 }

@@ -14,6 +14,7 @@ use deploy::local_file::{self, NamedTempFile};
 use monitoring::date::rfc3339;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::fs::File;
+use tokio::process::Command;
 
 use crate::error::{Error, Kind, Result};
 use crate::error::{file_error, internal};
@@ -41,8 +42,9 @@ pub fn name(series: &str) -> String {
     format!("{series}-{}{EXTENSION}", timestamp())
 }
 
-/// Returns the path of the empty marker file next to a backup written by `recover`. The marker
-/// exists from the user's confirmation until the new cluster is running.
+/// Returns the path of the marker file next to a backup written by `recover`. The marker exists from
+/// the user's confirmation until the new cluster is running, and holds the name under which the
+/// hosts receive the backup.
 pub fn unfinished_marker(backup: &Path) -> PathBuf {
     let mut path = backup.as_os_str().to_owned();
     path.push(".unfinished");
@@ -158,16 +160,7 @@ fn reject_rdb(path: &Path) -> Result<()> {
 /// has no node binary for this machine's architecture.
 async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
-    let mut command = tokio::process::Command::new(&release.path);
-    let set_limits = || {
-        let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
-        // Ignore errors: if the existing limit is lower, it stays in effect.
-        let _ = setrlimit(Resource::Data, limit_of(CHECK_BYTES_MAX));
-        Ok(setrlimit(Resource::Core, limit_of(0))?)
-    };
-    // SAFETY: `set_limits` only makes system calls.
-    unsafe { command.pre_exec(set_limits) };
-    command.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
+    let mut command = node_command(&release.path, "check", path);
     let description = format!("read the backup {}", path.display());
     let output = command.output().await.map_err(internal(&description))?;
     if !output.status.success() {
@@ -180,25 +173,27 @@ async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Opti
     serde_json::from_slice(&output.stdout).map(Some).map_err(internal(&description))
 }
 
+/// Returns the command `paxos-node backup VERB PATH`, with a memory limit and without core dumps.
+pub(super) fn node_command(binary: &Path, verb: &str, path: &Path) -> Command {
+    let mut command = Command::new(binary);
+    let set_limits = || {
+        let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
+        // Ignore errors: if the existing limit is lower, it stays in effect.
+        let _ = setrlimit(Resource::Data, limit_of(CHECK_BYTES_MAX));
+        Ok(setrlimit(Resource::Core, limit_of(0))?)
+    };
+    // SAFETY: `set_limits` only makes system calls.
+    unsafe { command.pre_exec(set_limits) };
+    command.args(["backup", verb]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
+    command
+}
+
 pub fn describe(facts: &BackupFacts) -> String {
     let size = size(facts.bytes);
     match last_write(facts) {
         None => "no data".to_owned(),
         Some(time) => format!("{} keys, {size}, last write at {time}", facts.keys),
     }
-}
-
-/// Describes which users a new cluster inherits from a backup. `facts` is `None` if this machine
-/// cannot read the backup.
-pub fn describe_restored_users(facts: Option<&BackupFacts>) -> String {
-    let users = match facts.map(|facts| facts.users.as_slice()) {
-        Some([]) => return "This data contains no users.".to_owned(),
-        Some(names) => format!("These users will be restored: {}.", names.join(", ")),
-        None => "The users in this data will be restored.".to_owned(),
-    };
-    users
-        + " They keep the passwords and permissions they had at that time. If you have since \
-           removed or changed a user, repeat that change in the new cluster."
 }
 
 /// Returns the time of the last write in the backup, or `None` if it has no data.

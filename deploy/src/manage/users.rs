@@ -8,7 +8,9 @@
 
 mod change;
 mod connections;
+pub mod on_disk;
 mod on_host;
+pub mod restored;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

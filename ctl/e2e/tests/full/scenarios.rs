@@ -28,6 +28,7 @@ mod operators;
 mod packages;
 mod prometheus;
 mod public_addresses;
+mod revoked_access;
 mod root_logins;
 mod safety_net;
 mod sent_backups;

@@ -42,9 +42,11 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
 
 /// Copies a backup into a new node's data directory, where `paxos-node` verifies it.
 pub(crate) async fn copy_backup(run: &Run<'_>, member: &Member, file: &BackupFile) -> Result<()> {
-    let action = format!("copy the backup {}", file.path.display());
     let on_sent = run.progress.transfer(&member.host.name, "copy");
-    member.session.upload(&action, &file.path, PutTarget::Backup, &file.digest, &on_sent).await
+    member
+        .session
+        .upload("copy the backup", &file.path, PutTarget::Backup, &file.digest, &on_sent)
+        .await
 }
 
 pub(crate) async fn begin_wipe(_: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {

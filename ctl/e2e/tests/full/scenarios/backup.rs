@@ -71,7 +71,8 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
 fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     let recover = || {
         eventually("the cluster has no leader", || {
-            let output = site.ctl(inventory, &["recover", "--yes", "--allow=missing-data"]);
+            let output =
+                site.ctl(inventory, &["recover", "--yes", "--allow=missing-data,revoked-access"]);
             (!output.stderr.contains("has a leader")).then_some(output)
         })
     };
@@ -104,8 +105,7 @@ fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) 
     n3_runs();
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     listen("python3 -m http.server 7381");
-    let output =
-        recover().expect(2).prints("--accept-data-loss").prints("users will be restored: app.");
+    let output = recover().expect(2).prints("--accept-data-loss").prints("app (1 password)");
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     assert!(output.stderr.contains("Without the disks of n1, n2"), "{}", output.stderr);
     assert!(
@@ -172,8 +172,8 @@ fn data_is_restored_after_a_wipe_and_after_the_loss_of_a_majority() {
     let output = CommandOutput::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
     output.expect(2).prints(&format!("needs store version {}", e2e::binaries::store_version()));
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
-    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).prints("users will be restored: app.");
-    let restore = ["restore", "one.paxos", "--yes"];
+    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).prints("app (1 password)");
+    let restore = ["restore", "one.paxos", "--yes", "--allow=revoked-access"];
     let output = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
     assert_eq!(output.suggested(), [&*finish], "{output:?}");
@@ -208,7 +208,8 @@ fn data_is_restored_after_a_wipe_and_after_the_loss_of_a_majority() {
     fs::write(inventory, tables.join("[[host]]")).unwrap();
     // Kill the first run after it has set the old data aside. Rerunning the same command must
     // finish the recovery.
-    let recover = ["recover", "--yes", "--accept-data-loss", &name, "--allow=missing-data"];
+    let recover =
+        ["recover", "--yes", "--accept-data-loss", &name, "--allow=missing-data,revoked-access"];
     let ended = site.kill_at(inventory, &recover, |line| line.contains("copy the backup"));
     assert!(ended.is_none(), "{ended:?}");
     assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore --set-aside FILE");

@@ -11,7 +11,7 @@ use test_support::wait::blocking::eventually;
 
 /// Authenticates and sends a command. Returns the first line of its reply, or `None` if the node
 /// refuses or closes the connection.
-fn ask(site: &Site, host: &str, credentials: &str, command: &str) -> Option<String> {
+pub(super) fn ask(site: &Site, host: &str, credentials: &str, command: &str) -> Option<String> {
     let mut stream = TcpStream::connect((site.address(host), 6379)).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(format!("AUTH {credentials}\r\n{command}\r\n").as_bytes()).ok()?;
