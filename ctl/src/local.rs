@@ -7,6 +7,7 @@ pub mod loopback;
 pub mod markers;
 mod node;
 pub mod ports;
+pub mod private_dir;
 pub mod setup;
 
 use std::fs;
@@ -55,7 +56,8 @@ pub struct Spec {
     /// A protocol rule that the nodes deliberately violate, to test that the checks detect it.
     /// Requires a debug build of the node binary.
     pub broken_rule: Option<String>,
-    /// A backup to initialize a new cluster from.
+    /// A backup to initialize a new cluster from. It must be on the same file system as `dir`, and
+    /// is moved into the nodes' directories.
     pub backup: Option<PathBuf>,
 }
 
@@ -101,12 +103,11 @@ impl Spec {
     }
 }
 
-/// Gives a new node its own copy of the backup, because a node deletes the file after loading it.
-fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
+/// Gives a new node its own name for the backup, because a node deletes the file after loading it.
+fn link_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
     let Some(backup) = &spec.backup else { return Ok(()) };
-    let copy = node.data_dir().join(format!("{}copy", deploy::layout::BACKUP_PREFIX));
-    let description = format!("cannot copy {} to {}", backup.display(), copy.display());
-    fs::copy(backup, copy).map(drop).map_err(|error| Error::usage(description).because(error))
+    let link = node.data_dir().join(format!("{}copy", deploy::layout::BACKUP_PREFIX));
+    fs::hard_link(backup, &link).map_err(io_error("create", &link))
 }
 
 /// Returns the highest `base_port` for which all node and gateway ports are at most 65535.
@@ -159,9 +160,12 @@ impl LocalCluster {
             write_node_toml(&spec, node, &uuid)?;
             if previous.is_none() {
                 node.command("format")?;
-                copy_backup(&spec, node)?;
+                link_backup(&spec, node)?;
             }
             members.members.push(member_config(node)?);
+        }
+        if let Some(backup) = &spec.backup {
+            fs::remove_file(backup).map_err(io_error("remove", backup))?;
         }
         let members = members.to_toml();
         for node in &nodes {

@@ -26,6 +26,9 @@ use crate::local::{LocalNode, SERVERS_MAX, Spec, highest_base_port};
 use crate::ui::Ui;
 
 const MARKER: &str = "open-in-paxosctl-run";
+/// The only user of a cluster that serves a backup, and the file with its password.
+pub const USER: &str = "default";
+pub const PASSWORD_FILE: &str = "password";
 /// The argument `run` as it appears in `/proc/PID/cmdline`.
 const RUN_ARGUMENT: &str = "\0run\0";
 
@@ -114,6 +117,19 @@ pub fn load(
     Ok((cluster.inventory()?, Some(cluster)))
 }
 
+/// Returns the user and password for the `paxosctl run --from` cluster that serves clients at
+/// `address`, if this account runs one there.
+pub fn credentials_for(address: &str) -> Option<(String, String)> {
+    let (host, port) = address.rsplit_once(':')?;
+    let port = port.parse::<u16>().ok().filter(|_| matches!(host, "127.0.0.1" | "localhost"))?;
+    let dirs = markers::directories(MARKER, RUN_ARGUMENT);
+    let trusted_dirs = dirs.iter().filter(|dir| files::check_owner(dir).is_ok());
+    trusted_dirs
+        .filter_map(|dir| RunCluster::read(dir).ok())
+        .find(|cluster| cluster.spec.addresses().iter().any(|it| it.port() == port))?
+        .credentials()
+}
+
 impl RunCluster {
     /// Reads the cluster's size and ports from `members.toml` in `dir`.
     fn read(dir: &Path) -> Result<RunCluster> {
@@ -137,9 +153,11 @@ impl RunCluster {
 
     /// Synthesizes an inventory for the local nodes, so that commands can treat them like hosts.
     fn inventory(&self) -> Result<Inventory> {
-        let mut text = "schema = 1\ncluster.name = \"local\"\n\
-                        security = { peers = \"plain\", clients = \"open\" }\n"
-            .to_owned();
+        let mut text = "schema = 1\ncluster.name = \"local\"\n".to_owned();
+        text += match self.credentials() {
+            Some(_) => "security = { peers = \"tls\", clients = \"auth\" }\n",
+            None => "security = { peers = \"plain\", clients = \"open\" }\n",
+        };
         for LocalNode { id, name, listen, .. } in (1..=self.spec.servers).map(|id| self.node(id)) {
             // `deploy_dir` and `data_dir` are never used, but the inventory parser requires them to
             // be distinct for each node on a host.
@@ -154,6 +172,13 @@ impl RunCluster {
         }
         let origin = self.spec.dir.display().to_string();
         hosts::parse(&text, &origin, &self.spec.dir).map_err(file_error("use", &self.spec.dir))
+    }
+
+    /// Returns the user and password of a cluster that serves a backup. Other local clusters are
+    /// open.
+    pub fn credentials(&self) -> Option<(String, String)> {
+        let password = fs::read_to_string(self.spec.dir.join(PASSWORD_FILE)).ok()?;
+        Some((USER.to_owned(), password))
     }
 
     pub fn node(&self, id: u32) -> LocalNode {

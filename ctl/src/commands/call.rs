@@ -62,8 +62,8 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn load(login: &AuthOptions, context: &Context) -> Result<Cluster> {
-        let (inventory, _) = discovery::load(context, cluster::load_inventory_quietly)?;
-        let target =
+        let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
+        let mut target =
             login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_TIMEOUT).await?;
         if target.credentials.is_some() && context.global.source == Source::Run {
             // This cluster was auto-detected, so do not send it a password: any local account could
@@ -74,6 +74,7 @@ impl Cluster {
             .because("the password may belong to another cluster")
             .hint("select the cluster with -i, or omit --user and PAXOS_USER"));
         }
+        target.credentials = target.credentials.or_else(|| local?.credentials());
         Ok(Cluster { inventory, target })
     }
 

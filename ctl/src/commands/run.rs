@@ -59,14 +59,15 @@ pub struct Args {
     #[arg(long)]
     keep: bool,
     /// Start from this backup, to test it or to read old keys. No test clients run, and the default
-    /// is one node. The backup file is not modified.
+    /// is one node. The data stays in memory, and only your account can read the password that
+    /// protects it. The backup file and the data of the previous run are not modified.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["clients", "keep", "steady", "chaos"])]
     from: Option<PathBuf>,
     /// Fail if the leader changes after the first election. In this mode, the test clients connect
     /// directly to the nodes for maximum load.
     #[arg(long)]
     steady: bool,
-    /// Directory for the nodes' data and logs.
+    /// Directory for the nodes' data and logs. Not used with --from.
     #[arg(long, value_name = "DIR", default_value = ".run")]
     dir: PathBuf,
     #[command(flatten)]
@@ -106,34 +107,34 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     setup::check_base_port(args.base_port, servers)?;
     let dir = setup::per_account_dir(&args.dir.join(args.base_port.to_string()));
-    let spec = Spec {
+    let mut spec = Spec {
         base_port: args.base_port,
         behaviour,
         broken_rule: args.chaos.broken_rule.clone(),
-        backup: args.from.clone(),
         ..Spec::new(servers, &dir, args.binary.path()?)
     };
-    let load_timeout = match &args.from {
-        Some(file) => from_backup::check(file, &spec, context).await?,
-        None => Duration::ZERO,
-    };
-    // Print this warning before calling `prepare`, because it may explain why `prepare` finds a
-    // port in use.
+    // Print this warning before checking the ports, because it may explain why one is in use.
     setup::warn_about_ports(&spec, &context.ui);
-    if setup::prepare(&spec, args.keep)? {
-        context.ui.say(format!(
-            "removed the data of the previous run in {} (`--keep` keeps it)",
-            spec.dir.display()
-        ));
-    }
-    if args.from.is_none() {
+    // Declared before the cluster, so that the nodes exit before their files are removed.
+    let mut backup = None;
+    if let Some(file) = &args.from {
+        setup::check_ports(&spec.addresses())?;
+        backup = Some(from_backup::open(file, &mut spec, context).await?);
+    } else {
+        if setup::prepare(&spec, args.keep)? {
+            context.ui.say(format!(
+                "removed the data of the previous run in {} (`--keep` keeps it)",
+                spec.dir.display()
+            ));
+        }
         setup::warn_about_size(servers, &context.ui);
     }
+    let load_timeout = backup.as_ref().map_or(Duration::ZERO, |backup| backup.load_timeout);
 
     let mut cluster = LocalCluster::start(spec)?;
+    let _announced = discovery::announce(&cluster.spec.dir)?;
     let options = gateway::Options::new(cluster.client_addresses(), cluster.spec.gateway_address());
     let gateway = LocalGateway::start(options)?;
-    let _announced = discovery::announce(&cluster.spec.dir)?;
     context.ui.say(format!("starting {servers} servers and a gateway on this machine"));
     let cluster_info = ClusterInfo::of(&cluster, args.chaos.chaos);
     let is_live = context.ui.stdout_is_live && !context.is_json();

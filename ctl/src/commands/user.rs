@@ -100,17 +100,19 @@ struct PreparedChange {
     password: Option<String>,
 }
 
-/// Lists or changes the users. A `paxosctl run` cluster never requires authentication, and has no
-/// audit log.
+/// Lists or changes the users. A `paxosctl run` cluster has no audit log.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     let hosts = cluster::select(context, &inventory)?;
     if let Some(cluster) = local {
         let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, retry_timeout: CHANGE_TIMEOUT };
         let users = unless_interrupted(nodes.read(), context).await??;
-        context.ui.warn(OPEN_CLUSTER_WARNING);
+        let is_open = !inventory.requires_auth();
+        if is_open {
+            context.ui.warn(OPEN_CLUSTER_WARNING);
+        }
         let members = Vec::from_iter(inventory.hosts.iter().map(|host| host.name.clone()));
-        let state = CurrentState { nodes: &nodes, users: &users, members, is_open: true };
+        let state = CurrentState { nodes: &nodes, users: &users, members, is_open };
         let Some(prepared) = prepare(action, &state, context).await? else { return Ok(()) };
         return prepared.send(&nodes, &users, None, context).await;
     }

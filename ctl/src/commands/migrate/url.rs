@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::migration::Endpoint;
 use deploy::artifacts::certificates::ExternalTls;
 
+use crate::cluster::discovery;
 use crate::error::{Error, Result};
 use crate::files::backup_file::RDB_HINT;
 
@@ -137,16 +138,16 @@ impl Url {
             checks_issuer: !options.insecure,
         };
         let database_suffix = database.map(|number| format!("/{number}")).unwrap_or_default();
+        let auth_args = match discovery::credentials_for(&address).filter(|_| user.is_none()) {
+            Some((user, password)) => vec![user.into(), password.into()],
+            None => user.map(String::into_bytes).into_iter().chain(password_from_env()).collect(),
+        };
         Ok(Endpoint {
             name: format!("the Redis server {address}{database_suffix}"),
             address,
             tls: if uses_tls { Some(tls_settings.client_config()?) } else { None },
             tls_name: options.sni.clone(),
-            auth_args: user
-                .map(String::into_bytes)
-                .into_iter()
-                .chain(password_from_env())
-                .collect(),
+            auth_args,
             database,
         })
     }

@@ -1,27 +1,73 @@
 //! `paxosctl run --from`: starts the local nodes from a backup.
+//!
+//! A backup holds production data, so this cluster differs from other local ones. Its files are in
+//! a [`PrivateDir`], its peers use TLS, and its only user has a new password that other `paxosctl`
+//! commands read from that directory. The backup's own users are not loaded.
 
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
+use api::users::{ALL_PERMISSIONS, StoredUser, StoredUsers};
+use config::{ClientSecurity, PeerSecurity};
+use deploy::artifacts::release;
+use deploy::digest;
 use hosts::Binary;
+use rustix::process::{Resource, Rlimit, setrlimit};
 
-use crate::error::Result;
-use crate::error::file_error;
-use crate::files::backup_file;
+use crate::cluster::{self, discovery};
+use crate::error::{Result, file_error, internal};
+use crate::files::{self, backup_file, backup_users};
 use crate::job::Context;
 use crate::local::Spec;
+use crate::local::private_dir::PrivateDir;
 
-/// Verifies the backup and prints a summary of it. Returns the timeout for the nodes to load it:
-/// one second per MiB.
-pub(super) async fn check(file: &Path, spec: &Spec, context: &Context) -> Result<Duration> {
+/// Journal segments are preallocated, and these ones take memory.
+const SEGMENT_BYTES: u64 = 4 << 20;
+/// The space that a node needs besides its snapshots.
+const NODE_BYTES: u64 = 8 * SEGMENT_BYTES;
+
+pub(super) struct OpenBackup {
+    /// The timeout for the nodes to load the backup: one second per MiB.
+    pub(super) load_timeout: Duration,
+    _dir: PrivateDir,
+}
+
+/// Verifies the backup, prints a summary of it, and changes `spec` to serve it. The cluster's files
+/// exist until the result is dropped.
+pub(super) async fn open(file: &Path, spec: &mut Spec, context: &Context) -> Result<OpenBackup> {
     let bytes = file.metadata().map_err(file_error("read the backup", file))?.len();
-    let releases = deploy::artifacts::release::find(&Binary::File(spec.binary.clone()))?;
+    let releases = release::find(&Binary::File(spec.binary.clone()))?;
     if let Some(found) = backup_file::check_for_restore(&releases, file).await? {
         context.ui.say(format!("the backup is intact: {}", backup_file::describe(&found.facts)));
     }
-    context.ui.warn(format!(
-        "every user on this machine can read the data without a password. A copy remains in {}",
-        spec.dir.display()
+    // A core dump of the gateway, or of a node, would write the data to disk.
+    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
+        .map_err(internal("disable core dumps"))?;
+    // The copy of the backup exists until each node has written its first snapshot.
+    let dir = PrivateDir::create(bytes + u64::from(spec.servers) * (bytes + NODE_BYTES))?;
+    spec.dir = dir.path.join(spec.base_port.to_string());
+    files::create_writable_dir(&spec.dir)?;
+    (spec.clients, spec.peers) = (ClientSecurity::Auth, PeerSecurity::Tls);
+    spec.behaviour.segment_bytes = spec.behaviour.segment_bytes.min(SEGMENT_BYTES);
+
+    let password = cluster::random_hex(32)?;
+    let password_file = spec.dir.join(discovery::PASSWORD_FILE);
+    files::write_atomically(&password_file, &password)?;
+    let passwords = [(1, digest::of_bytes(password.as_bytes()))].into();
+    let user = StoredUser { rules: ALL_PERMISSIONS.to_owned(), passwords };
+    let users = StoredUsers { revision: 1, users: [(discovery::USER.to_owned(), user)].into() };
+    let copy = dir.path.join("backup.paxos");
+    let out = File::create_new(&copy).map_err(file_error("write", &copy))?;
+    // `--binary` may name a release that is too old to replace the users.
+    let binary = release::default_binary().unwrap_or_else(|_| spec.binary.clone());
+    backup_users::replace(&binary, file, &users, out).await?;
+    spec.backup = Some(copy);
+
+    context.ui.say(format!(
+        "the data stays in memory, and needs a password. Your `paxosctl` commands find it \
+         themselves. For redis-cli: export REDISCLI_AUTH=$(cat {})",
+        deploy::remote::ssh::quote_path(&password_file)
     ));
-    Ok(Duration::from_secs(bytes >> 20))
+    Ok(OpenBackup { load_timeout: Duration::from_secs(bytes >> 20), _dir: dir })
 }

@@ -171,13 +171,16 @@ impl<'a> Operator<'a> {
             .prints("incomplete");
         self.sh(&format!("{open} --clients 1")).expect(2).prints("cannot be used with");
         let _run = quietly(self.shell(&format!("exec {open} --base-port {port}")));
+        let (_, password) = eventually("the backup is announced", || {
+            ctl::cluster::discovery::credentials_for(&format!("127.0.0.1:{port}"))
+        });
         let replies = eventually("the backup is loaded", || {
             let mut stream = TcpStream::connect(("127.0.0.1", port + 3)).ok()?;
-            stream.write_all(b"GET city\r\nDBSIZE\r\nQUIT\r\n").ok()?;
+            write!(stream, "AUTH {password}\r\nGET city\r\nDBSIZE\r\nQUIT\r\n").ok()?;
             let replies = std::io::read_to_string(stream).ok()?;
             (!replies.contains("-CLUSTERDOWN") && !replies.contains("-LOADING")).then_some(replies)
         });
-        assert_eq!(replies, "$5\r\nGouda\r\n:1\r\n+OK\r\n");
+        assert_eq!(replies, "+OK\r\n$5\r\nGouda\r\n:1\r\n+OK\r\n");
     }
 
     fn gets_an_alert(&self) {
