@@ -74,7 +74,7 @@ async fn backup_is_served_only_with_a_password_that_other_accounts_cannot_read()
     }
     assert_eq!(paxosctl(&dir, "call GET city").expect(0).stdout, "Gouda\n");
     paxosctl(&dir, "user list").expect(0).prints("default").never_prints("open");
-    let node = config::NodeConfig::load(&dir.join("n1/node.toml")).unwrap();
+    let node = config::NodeConfig::load(dir.join("n1/node.toml")).unwrap();
     assert_eq!(node.security.peers, config::PeerSecurity::Tls, "anyone could join as a peer");
     assert_eq!(dir.parent().unwrap().metadata().unwrap().permissions().mode() & 0o777, 0o700);
 }
