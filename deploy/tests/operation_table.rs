@@ -12,8 +12,10 @@ use deploy::artifacts::render;
 use deploy::discovery::differences::Values;
 use deploy::discovery::facts::{AllFacts, Data, Facts, PreviousDeployment};
 use deploy::discovery::history::Author;
+use deploy::manage::users::restored::revoked_access_risk;
 use deploy::plan::{
-    DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage, Step,
+    DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, Risk, RiskKind, Stage,
+    Step,
 };
 use deploy::protocol::{Boot, Machine, Volatile, Volume};
 use deploy::{digest, layout, role};
@@ -30,6 +32,8 @@ const UP: Operation<'_> = Operation::Up { saved_pins: None };
 struct Case {
     world: World,
     host: Host,
+    /// The risks of the users in the backup that a restore is given.
+    user_risks: Vec<Risk>,
 }
 
 impl Case {
@@ -41,7 +45,7 @@ impl Case {
         world.inventory.services =
             hosts::parse(&text, "demo.toml", "/tmp".as_ref()).unwrap().services;
         let host = world.inventory.all_hosts().find(|host| host.role() == role).unwrap().clone();
-        let mut case = Case { world, host };
+        let mut case = Case { world, host, user_risks: Vec::new() };
         if role != Role::Node {
             case.install_service();
         }
@@ -57,7 +61,7 @@ impl Case {
     }
 
     fn install_service(&mut self) {
-        let Case { world, host } = self;
+        let Case { world, host, .. } = self;
         let setup = render::setup(&world.inventory, host);
         let mut current = deployment("a", "");
         current.setup = setup.name();
@@ -148,6 +152,7 @@ impl Case {
                 });
                 stop(self.facts());
             }
+            RiskKind::RevokedAccess => self.user_risks.push(revoked_access_risk("the user app")),
             RiskKind::UndoOthers => {
                 let change = self.install_settings(|inventory, host| {
                     inventory.security.scrape_from.push("10.0.9.0/24".to_owned());
@@ -173,7 +178,10 @@ impl Case {
     }
 
     /// Returns `None` if the operation does not apply to this role.
-    fn plan(&self, operation: Operation<'_>) -> Option<deploy::Result<Plan>> {
+    fn plan<'a>(&'a self, mut operation: Operation<'a>) -> Option<deploy::Result<Plan>> {
+        if let Operation::Restore { user_risks, .. } = &mut operation {
+            *user_risks = &self.user_risks;
+        }
         let World { inventory, releases, facts } = &self.world;
         let mut facts = facts.clone();
         if self.host.is_node() {
@@ -322,6 +330,9 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     other-cluster node       -        -        -        -        ASKS     ASKS     no       ASKS     no       -        -        ASKS
     other-cluster gateway    ASKS     ASKS     .        ASKS     ASKS     .        ASKS     ASKS     ASKS     -        -        .
     other-cluster monitor    ASKS     ASKS     .        ASKS     ASKS     .        ASKS     ASKS     ASKS     -        -        .
+    revoked-access node      -        -        -        -        -        -        -        -        -        -        ASKS     -
+    revoked-access gateway   -        -        .        -        -        .        -        -        -        -        -        .
+    revoked-access monitor   -        -        .        -        -        .        -        -        -        -        -        .
     undo-others node         ASKS     ASKS     -        -        -        -        -        -        -        -        -        -
     undo-others gateway      ASKS     -        .        -        -        .        -        -        -        -        -        .
     undo-others monitor      ASKS     ASKS     .        -        -        .        -        -        -        ASKS     ASKS     .
