@@ -298,7 +298,8 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
             assert!(!text.contains("evil"), "{text}");
             let inventory = hosts::parse(&text, "mine.toml", Path::new("/git")).unwrap();
             let own = Ssh::new("/git/known_hosts".into());
-            assert_eq!(inventory.local_files().collect::<Vec<_>>(), [&own.known_hosts]);
+            let files = Vec::from_iter(inventory.local_files());
+            assert_eq!(files, [&*own.known_hosts, Path::new("/git/demo.ca.pem")]);
             assert_eq!(inventory.hosts[0].ssh, own);
         }
         assert!(

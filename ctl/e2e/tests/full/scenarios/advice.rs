@@ -202,6 +202,7 @@ impl Cluster {
         let text = format!("stdout:\n{}stderr:\n{stderr}", output.stdout)
             .replace(&system.releases.name(), "RELEASE")
             .replace(&inventory.display().to_string(), "INVENTORY")
+            .replace(&inventory.with_extension("ca.pem").display().to_string(), "CA")
             .replace(&site.address(GATEWAY_HOST), "ADDRESS")
             .replace(site.lab.name(), "CLUSTER");
         insta::assert_snapshot!("first_up", text);

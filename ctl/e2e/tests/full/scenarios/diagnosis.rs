@@ -161,6 +161,9 @@ impl Cluster {
             "up --skip-unreachable",
         ];
         self.expect_ssh_error(&inventory, &needs_ssh.map(|line| (line, 3)));
+        // `call` needs ssh only if it does not have the CA's certificate.
+        self.ctl_with(&inventory, "call SET k v").expect(11).prints(DENIED);
+        fs::copy(self.three.with_extension("ca.pem"), inventory.with_extension("ca.pem")).unwrap();
         self.ctl_with(&inventory, "call SET k v").expect(0);
         self.ctl_with(&inventory, "debug bundle bundle.tar -o json").expect(0).prints(DENIED);
 

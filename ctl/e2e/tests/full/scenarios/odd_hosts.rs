@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_harness::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{ALLOW_PLAIN, CommandOutput, HEALTHY, Site};
 use crate::skipped;
 use test_support::wait::blocking::eventually;
 
@@ -78,7 +78,8 @@ fn cluster_works_on_unusual_hosts() {
     let password = output.prints("this cluster is open").stdout.trim().to_owned();
     site.ctl(inventory, &["status"]).expect(0).prints("INSECURE: clients need no password");
 
-    // All hosts get new addresses while the cluster is down, and clients must now authenticate.
+    // All hosts get new addresses while the cluster is down, and clients must now authenticate
+    // and use TLS.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     let new = [("n1", "n1", 41), ("n2", "n2", 41), ("n3", "n3", 41)];
     for (host, _, offset) in new {
@@ -87,7 +88,7 @@ fn cluster_works_on_unusual_hosts() {
     }
     let moved_inventory = inventory_with_addresses(&site, "moved.toml", &new);
     let closed = fs::read_to_string(&moved_inventory).unwrap().replace("\"open\"", "\"auth\"");
-    fs::write(&moved_inventory, closed).unwrap();
+    fs::write(&moved_inventory, closed.replace(ALLOW_PLAIN, "")).unwrap();
     let output = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
     output.prints(&format!(
         "{}:7380 -> {}:7380",
