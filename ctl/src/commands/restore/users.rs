@@ -81,7 +81,6 @@ pub(super) async fn prepare(
     // The reason for a recovery is that acknowledged writes may be lost, or belong to a history
     // that is given up. Any of them may have been a revocation.
     users.is_current &= restore.command != Verb::Recover;
-    context.ui.say_lines(describe(&users, &backup.stored));
     let (file, copy) = match users.stored == backup.stored {
         true => (original.clone(), None),
         false => {
@@ -89,6 +88,10 @@ pub(super) async fn prepare(
             (file, Some(copy))
         }
     };
+    // The users are wrong if the restore is going to be rejected, because running nodes are not read.
+    if restore.request(context, &file, &[]).draft(Group::Nodes, &survey_all(fleet).await?).is_ok() {
+        context.ui.say_lines(describe(&users, &backup.stored));
+    }
     let risks = users.risks();
     let basis = (choice == Choice::Newest).then_some((backup, users.stored));
     Ok(Prepared { file, risks, basis, _copy: copy })
