@@ -101,7 +101,7 @@ pub struct Plan {
     pub unfinished_store_version: Option<u32>,
     /// True if the nodes have certificates after this plan, but serve plaintext until
     /// [`Operation::RequireTls`].
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_plaintext: bool,
     /// Changes made by other operators that this plan undoes, oldest first. See
     /// [`Plan::find_undone`].

@@ -222,16 +222,29 @@ fn certificate_for_a_new_address_still_covers_the_old_one() {
 }
 
 #[test]
-fn new_ca_takes_effect_only_with_the_next_up_and_is_a_risk() {
+fn replaced_ca_is_trusted_for_as_long_as_a_node_uses_it() {
     let mut site = Site::encrypted();
     let old = site.ca();
-    fs::write(site.ca_file(), old.certificate()).unwrap();
     site.apply(&site.plan(Operation::ReplaceCa, 3));
-    assert_ne!(site.ca(), old);
-    assert_eq!(automatic_ca::in_use(&site.world.inventory, &site.world.facts), InUse::Unknown);
+    let new = site.ca();
+    assert_ne!(new, old);
     assert_eq!(risks_of_up(&site.world), [Lockout]);
-    site.apply(&site.world.plan().unwrap());
-    assert!(site.world.facts.values().all(|it| site.ca().has_issued(it.tls.as_ref().unwrap())));
+
+    // Clients trust both CAs until the last node has its new certificate.
+    let in_use = |site: &Site| automatic_ca::in_use(&site.world.inventory, &site.world.facts);
+    let both = format!("{}{}", new.certificate(), old.certificate());
+    for count in 1..=3 {
+        assert_eq!(in_use(&site), InUse::Ca(both.clone()), "before node {count}");
+        site.apply(&site.plan(Operation::Up { saved_pins: None }, count));
+    }
+    assert_eq!(in_use(&site), InUse::Ca(new.certificate().to_owned()));
+
+    // An unreachable host may still have the old certificate, unless it is known that none has.
+    site.world.facts.remove(&3);
+    for saved in [both, new.certificate().to_owned()] {
+        fs::write(site.ca_file(), &saved).unwrap();
+        assert_eq!(in_use(&site), InUse::Ca(saved));
+    }
 }
 
 #[test]

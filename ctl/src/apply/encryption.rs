@@ -4,9 +4,10 @@
 use api::admin;
 use api::messages::Verb;
 use api::status::NodeStatus;
-use deploy::discovery::cluster_state;
+use deploy::discovery::cluster_state::{self, ClusterState, NodeReport};
 use deploy::discovery::facts::AllFacts;
 use deploy::plan::{Group, Operation, Plan, Request, RiskKind};
+use deploy::remote::fleet::Member;
 
 use super::{Applied, Change, Driver, confirm_risks, dialog};
 use crate::error::Result;
@@ -29,20 +30,36 @@ impl<C: Change> Driver<'_, C> {
         request: &Request<'_>,
         applied: &mut Applied<'_>,
     ) -> Result<()> {
-        if request.is_dry_run || self.context.interrupt.is_requested() {
-            return Ok(());
-        }
-        // After `up --no-restart`, the nodes may run release 0.4, which disconnects the gateways'
-        // clients when it closes plaintext connections. A saved plan omits the gateways.
+        let inventory = request.desired.inventory;
+        // A saved plan omits the gateways, and `--no-restart` leaves the nodes' release as it is.
         let is_due = applied.plan.keeps_plaintext
             && matches!(request.operation, Operation::Up { saved_pins: None })
-            && request.selected.len() == request.desired.inventory.all_hosts().count()
-            && applied.has_reached_nodes_and_gateways(request.desired.inventory);
-        if is_due && self.require_tls(request, applied).await? {
+            && request.selected.len() == inventory.all_hosts().count()
+            && applied.has_reached_nodes_and_gateways(inventory);
+        let has_changed_gateways =
+            applied.has_changed_services && inventory.gateways().next().is_some();
+        if request.is_dry_run
+            || self.context.interrupt.is_requested()
+            || !(is_due || has_changed_gateways)
+        {
             return Ok(());
         }
-        if applied.has_changed_services && request.desired.inventory.gateways().next().is_some() {
-            self.reconnect_plaintext_gateways().await;
+        let nodes = cluster_state::read(self.nodes).await;
+        // All nodes run the same release by now. Release 0.4 does not report plaintext, and dismisses a gateway's clients when it closes
+        // their plaintext connections.
+        let keeps_gateway_clients = |(member, report): &(Member, NodeReport)| {
+            member.host.listen.is_loopback()
+                || report.status().is_some_and(NodeStatus::serves_plaintext)
+        };
+        if is_due && !nodes.hosts.iter().any(keeps_gateway_clients) {
+            self.context.ui.warn(
+                "the nodes keep accepting clients without TLS, because their release would \
+                 disconnect the gateways' clients to end that. Upgrade the nodes first",
+            );
+        } else if is_due && self.require_tls(request, applied).await? {
+            applied.plan.keeps_plaintext = false;
+        } else if has_changed_gateways {
+            self.reconnect_plaintext_gateways(nodes).await;
         }
         Ok(())
     }
@@ -72,8 +89,8 @@ impl<C: Change> Driver<'_, C> {
 
     /// A gateway uses a new CA only for new connections. A reload makes a node close the gateways'
     /// plaintext connections, which their clients do not notice.
-    async fn reconnect_plaintext_gateways(&self) {
-        for (member, report) in cluster_state::read(self.nodes).await.hosts {
+    async fn reconnect_plaintext_gateways(&self, nodes: ClusterState) {
+        for (member, report) in nodes.hosts {
             let accepts_both = |status: &NodeStatus| {
                 status.serves_plaintext() && status.certificate_expires_ms.is_some()
             };

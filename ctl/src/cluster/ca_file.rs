@@ -2,10 +2,8 @@
 //! clients and standalone gateways need it. The hosts have the original, so a lost or outdated
 //! file is written again.
 
-use std::fs;
 use std::path::Path;
 
-use deploy::artifacts::certificates::only_certificates;
 use deploy::discovery::automatic_ca::{self, InUse};
 use deploy::discovery::facts;
 use deploy::remote::fleet::Fleet;
@@ -28,12 +26,13 @@ pub async fn read_from_hosts(
         return Vec::new();
     }
     let (facts, errors) = facts::survey(nodes).await;
+    let saved = automatic_ca::saved(inventory);
     match automatic_ca::in_use(inventory, &facts) {
         InUse::Ca(certificate) => {
             if let Some(Certificates::Automatic { ca, from_hosts }) =
                 inventory.tls.as_mut().map(|tls| &mut tls.certificates)
             {
-                save(context, ca, &certificate);
+                save(context, ca, &saved, &certificate);
                 *from_hosts = Some(certificate);
             }
         }
@@ -46,7 +45,8 @@ pub async fn read_from_hosts(
 /// Makes sure that this machine can authenticate the nodes. If the file is missing, reads the CA's
 /// certificate over ssh.
 pub async fn ensure_known(context: &Context, inventory: &mut Inventory) -> Result<()> {
-    let Some(path) = inventory.automatic_ca_file().filter(|path| !path.exists()) else {
+    let is_missing = automatic_ca::saved(inventory).is_empty();
+    let Some(path) = inventory.automatic_ca_file().filter(|_| is_missing) else {
         return Ok(());
     };
     let (path, nodes) = (quote_path(path), super::connect_all(context, inventory).await);
@@ -57,12 +57,13 @@ pub async fn ensure_known(context: &Context, inventory: &mut Inventory) -> Resul
             .because("they have no certificates yet")
             .hint(
                 "`paxosctl up --no-restart` gives them certificates, and their clients keep \
-                 working",
+                 working. It needs all hosts of the inventory. Until they are reachable, \
+                 `tls = false` under [security] lets this command connect without encryption",
             )),
         Some(_) => {
             let error = Error::new(Kind::Unknown, "cannot authenticate the nodes")
                 .because(format!(
-                    "{path} does not exist, and too few hosts report the cluster's CA"
+                    "{path} is missing or empty, and too few hosts report the cluster's CA"
                 ))
                 .hint("get this file from another operator, or run `paxosctl up` to write it");
             Err(errors.iter().map(Error::message).fold(error, Error::because))
@@ -70,22 +71,21 @@ pub async fn ensure_known(context: &Context, inventory: &mut Inventory) -> Resul
     }
 }
 
-/// Writes the file unless it is current. A failure is only a warning, because `paxosctl` itself
-/// does not need the file.
-fn save(context: &Context, path: &Path, certificate: &str) {
-    let saved = fs::read(path).ok().map(|text| only_certificates(&text));
-    if context.global.dry_run || saved.as_deref() == Some(certificate) {
+/// Writes the file unless its `saved` certificates are the `current` ones. A failure is only a
+/// warning, because `paxosctl` itself does not need the file.
+fn save(context: &Context, path: &Path, saved: &str, current: &str) {
+    if context.global.dry_run || saved == current {
         return;
     }
     let name = quote_path(path);
-    match (files::write_atomically(path, certificate), saved) {
-        (Err(error), _) => context.ui.warn(format!("the CA certificate was not saved: {error}")),
-        (Ok(()), Some(saved)) if !saved.contains(certificate) => context.ui.warn(format!(
+    match files::write_atomically(path, current) {
+        Err(error) => context.ui.warn(format!("the CA certificate was not saved: {error}")),
+        Ok(()) if saved.is_empty() || saved.contains(current) => {
+            context.ui.say(format!("saved the cluster's public CA certificate in {name}"));
+        }
+        Ok(()) => context.ui.warn(format!(
             "the cluster has a new CA: give the updated {name} to direct clients and standalone \
              gateways"
         )),
-        (Ok(()), _) => {
-            context.ui.say(format!("saved the cluster's public CA certificate in {name}"))
-        }
     }
 }

@@ -28,7 +28,7 @@ use crate::digest;
 use crate::error::{Error, Result};
 pub use authority::Authority;
 pub use automatic::AutomaticCa;
-pub use certificate::{explain_io, only_certificates};
+pub use certificate::explain_io;
 pub use external::{ExternalTls, HandshakeFailure};
 pub use trust::Trust;
 
@@ -156,6 +156,12 @@ fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<
         Trust::of(ca)?.verify(&files::read_chain(certificate)?, names, SystemTime::now());
     let headline = format!("clients would reject the certificate {}", certificate.display());
     verified.map_err(|error| Error { headline, ..error })
+}
+
+/// Returns whether one of the CAs in the PEM text `certificates` has issued a working certificate.
+pub(crate) fn is_issued_by(certificates: &str, installed: &ClientTls) -> bool {
+    let trust = Trust::of_pem(certificates);
+    Pair::parse(installed).is_ok_and(|pair| trust.verify(&pair.chain, &[], *NOW).is_ok())
 }
 
 /// Returns whether an installed certificate was issued by a CA other than the inventory's.

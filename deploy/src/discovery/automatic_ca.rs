@@ -8,7 +8,7 @@ use std::fs;
 
 use hosts::Inventory;
 
-use crate::artifacts::certificates::AutomaticCa;
+use crate::artifacts::certificates::{AutomaticCa, is_issued_by};
 use crate::discovery::facts::{AllFacts, Facts};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,8 @@ pub enum Found {
 /// How clients reach the nodes at present.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InUse {
-    /// The nodes' certificates are from the CA with this certificate, in PEM format.
+    /// Clients must trust these certificates, in PEM format. There are several while the CA is
+    /// being replaced.
     Ca(String),
     /// The nodes have no certificates yet.
     Plaintext,
@@ -31,9 +32,14 @@ pub enum InUse {
     Unknown,
 }
 
+/// Returns the certificates in the file next to the inventory. Empty if it cannot be read.
+pub fn saved(inventory: &Inventory) -> String {
+    let text = inventory.automatic_ca_file().and_then(|path| fs::read(path).ok());
+    certificate::only_certificates(&text.unwrap_or_default())
+}
+
 pub fn find(inventory: &Inventory, facts: &AllFacts) -> Found {
-    let saved = inventory.automatic_ca_file().and_then(|path| fs::read(path).ok());
-    let saved = certificate::only_certificates(&saved.unwrap_or_default());
+    let saved = saved(inventory);
     let mut candidates: Vec<(&AutomaticCa, usize)> = Vec::new();
     for ca in facts.values().filter_map(|host| host.ca.as_ref()) {
         match candidates.iter_mut().find(|(known, _)| *known == ca) {
@@ -42,14 +48,13 @@ pub fn find(inventory: &Inventory, facts: &AllFacts) -> Found {
         }
     }
     candidates.sort_by_key(|(_, witnesses)| Reverse(*witnesses));
-    let has_read_all = inventory.hosts.iter().all(|host| facts.contains_key(&host.id));
     match candidates[..] {
         [] if is_majority(facts.len(), inventory.hosts.len()) => Found::Absent,
         [] => Found::Unknown,
         [(_, first), (_, second), ..] if first == second => Found::Unknown,
         [(ca, 1)] => {
             let is_other_node = |host: &Facts| host.ca.is_none() && host.has_settings();
-            if !has_read_all {
+            if !has_read_all(inventory, facts) {
                 Found::Unknown
             } else if !facts.values().any(is_other_node) {
                 // No other host could know it, as after the loss of all but one.
@@ -65,14 +70,21 @@ pub fn find(inventory: &Inventory, facts: &AllFacts) -> Found {
     }
 }
 
-/// Returns what a client must trust. After `up --new-ca`, the hosts agree on a CA that has not
-/// issued their certificates yet.
+/// Returns what a client must trust.
 pub fn in_use(inventory: &Inventory, facts: &AllFacts) -> InUse {
     let installed = Vec::from_iter(facts.values().filter_map(|host| host.tls.as_ref()));
-    if let Found::Agreed(ca) = find(inventory, facts)
-        && is_majority(installed.iter().filter(|it| ca.has_issued(it)).count(), installed.len())
-    {
-        return InUse::Ca(ca.certificate().to_owned());
+    if let Found::Agreed(ca) = find(inventory, facts) {
+        let (mut trusted, saved) = (ca.certificate().to_owned(), saved(inventory));
+        for previous in ca.previous_certificates() {
+            let unread_host_may_use = !has_read_all(inventory, facts) && saved.contains(previous);
+            if unread_host_may_use || installed.iter().any(|it| is_issued_by(previous, it)) {
+                trusted += previous;
+            }
+        }
+        let working_count = installed.iter().filter(|it| is_issued_by(&trusted, it)).count();
+        if is_majority(working_count, installed.len()) {
+            return InUse::Ca(trusted);
+        }
     }
     let without_tls =
         facts.values().filter(|host| host.serves_plaintext.is_some() && host.tls.is_none());
@@ -80,6 +92,10 @@ pub fn in_use(inventory: &Inventory, facts: &AllFacts) -> InUse {
         true => InUse::Plaintext,
         false => InUse::Unknown,
     }
+}
+
+pub(crate) fn has_read_all(inventory: &Inventory, facts: &AllFacts) -> bool {
+    inventory.hosts.iter().all(|host| facts.contains_key(&host.id))
 }
 
 fn is_majority(count: usize, total: usize) -> bool {

@@ -11,7 +11,7 @@ use hosts::{Host, Inventory};
 
 use super::{Goal, HostPlan, Plan, Risk, RiskKind, Step};
 use crate::artifacts::certificates::{self, AutomaticCa};
-use crate::discovery::automatic_ca::{self, Found};
+use crate::discovery::automatic_ca::{self, Found, InUse};
 use crate::discovery::facts::{AllFacts, Facts};
 use crate::error::{Error, Kind, Result};
 
@@ -45,7 +45,7 @@ impl Encryption {
         let mut encryption = Encryption::for_some_nodes(inventory, facts);
         if encryption.ca == Found::Absent
             && inventory.automatic_ca_file().is_some()
-            && inventory.hosts.iter().all(|host| facts.contains_key(&host.id))
+            && automatic_ca::has_read_all(inventory, facts)
         {
             encryption.ca = Found::Agreed(AutomaticCa::generate()?);
         }
@@ -112,9 +112,9 @@ impl Encryption {
         match self.ca {
             Found::Agreed(_) => self.keeps_plaintext.then(|| {
                 message!(
-                    "the nodes keep accepting clients without TLS. Rejecting them is the last \
-                     stage of ",
-                    Verb::Up.with("--allow lockout")
+                    "clients can still connect without TLS. As its last stage, ",
+                    Verb::Up.with("--allow lockout"),
+                    " locks them out, unless it runs with -n, -l, --plan or --no-restart"
                 )
             }),
             Found::Absent => Some(message!(
@@ -143,7 +143,11 @@ fn no_ca_advice(inventory: &Inventory) -> String {
 /// Plans `up --new-ca` for the automatic CA: every host gets a new one. The certificates stay until
 /// the next `up`, so that clients can be given the new CA first.
 pub(super) fn replace_ca(inventory: &Inventory, facts: &AllFacts) -> Result<Plan> {
-    let ca = Some(AutomaticCa::generate()?);
+    let previous = match automatic_ca::in_use(inventory, facts) {
+        InUse::Ca(certificates) => certificates,
+        InUse::Plaintext | InUse::Unknown => automatic_ca::saved(inventory),
+    };
+    let ca = Some(AutomaticCa::replacing(&previous)?);
     let mut plan = Plan::new(inventory, facts, Goal::Reloaded);
     for host in &inventory.hosts {
         let Some(facts) = facts.get(&host.id).filter(|it| it.has_settings() || it.ca.is_some())

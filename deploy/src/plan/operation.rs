@@ -106,7 +106,8 @@ impl Operation<'_> {
     /// Returns whether the operation sends the member addresses and other reloadable settings to
     /// the gateways and the monitor.
     pub fn sends_members(self) -> bool {
-        matches!(self, Self::Up { .. } | Self::Reload | Self::Member(_) | Self::Restore { .. })
+        use Operation::*;
+        matches!(self, Up { .. } | Reload | ReplaceCa | Member(_) | Restore { .. })
     }
 
     /// Returns whether the operation can start a host that an operator has stopped.
@@ -155,13 +156,13 @@ impl<'a> Request<'a> {
             // A restore drill must leave gateways alone, because its inventory may still list the
             // real cluster's gateways.
             Restore { is_drill: true, .. } => false,
-            // A dry run does not change the members, so there is nothing new to send to the
+            // A dry run changes neither the members nor the CA, so there is nothing new to send to the
             // services.
-            Member(_) | Restore { .. } => !self.is_dry_run,
+            ReplaceCa | Member(_) | Restore { .. } => !self.is_dry_run,
             // Never reboot gateway machines, because they belong to the applications that run on
             // them.
             Reboot { .. } => false,
-            RequireTls | ReplaceCa | Finish | Skip { .. } => false,
+            RequireTls | Finish | Skip { .. } => false,
         }
     }
 

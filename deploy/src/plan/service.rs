@@ -38,7 +38,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             operators::record_change(&mut host_plan, all_facts);
             Goal::Inventory
         }
-        Operation::Reload | Operation::Member(_) => {
+        Operation::Reload | Operation::ReplaceCa | Operation::Member(_) => {
             send_access(&mut host_plan, inventory, host, all_facts)?;
             Goal::Reloaded
         }
@@ -76,7 +76,6 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             Goal::Stopped
         }
         Operation::RequireTls
-        | Operation::ReplaceCa
         | Operation::Finish
         | Operation::Reboot { .. }
         | Operation::Skip { .. } => Goal::Inventory,

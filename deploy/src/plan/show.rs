@@ -168,6 +168,10 @@ impl Plan {
         if let Some(change) = &self.change {
             return change.summary(self.is_empty());
         }
+        if self.is_empty() && self.keeps_plaintext {
+            return "No changes before the last stage, which rejects clients without TLS."
+                .to_owned();
+        }
         if self.is_empty() {
             let why = match self.goal {
                 Goal::Stopped | Goal::Held => "None of these nodes is running",

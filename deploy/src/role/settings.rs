@@ -214,7 +214,10 @@ fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
     let Some(path) = inventory.tls.as_ref().and_then(|tls| tls.certificates.ca()) else {
         return Ok(None);
     };
-    let error = || Error::usage(format!("cannot read the CA {}", path.display()));
+    let error = || {
+        Error::usage(format!("cannot read the CA {}", path.display()))
+            .hint("get this file from another operator, for example with `git pull`")
+    };
     let text = std::fs::read(path).map_err(|cause| error().because(cause))?;
     let certificates = certificate::only_certificates(&text);
     if certificates.is_empty() {

@@ -130,15 +130,7 @@ impl StatusReader {
             let advice = message!(Command::from(Verb::Up), " sets them up");
             from_hosts.push(Problem::new(Severity::Warning, cause).advise(advice));
         }
-        let requires_tls = inventory.tls.as_ref().is_some_and(|tls| !tls.allow_plain);
-        if requires_tls && preliminary.insecure.iter().any(|it| it == NodeStatus::PLAIN_CLIENTS) {
-            let cause = "the nodes still accept clients without TLS";
-            let advice = message!(
-                "switch direct clients and standalone gateways to TLS, then run ",
-                Verb::Up.with("--allow lockout")
-            );
-            from_hosts.push(Problem::new(Severity::Warning, cause).advise(advice));
-        }
+        from_hosts.extend(unfinished_encryption(inventory, &nodes));
         for sample in &mut nodes {
             let is_stopped =
                 facts.get(&sample.target.id).is_some_and(|it| it.supervisor.is_stopped);
@@ -240,6 +232,22 @@ impl StatusReader {
         }
         None
     }
+}
+
+/// Reports nodes that accept plaintext although the inventory does not allow it.
+fn unfinished_encryption(inventory: &Inventory, nodes: &[Sample]) -> Option<Problem> {
+    inventory.tls.as_ref().filter(|tls| !tls.allow_plain)?;
+    let statuses = || nodes.iter().filter_map(|sample| Some(&sample.outcome.as_ref().ok()?.status));
+    let advice = if statuses().any(|status| status.certificate_expires_ms.is_none()) {
+        message!(Command::from(Verb::Up), " gives them certificates")
+    } else if statuses().any(NodeStatus::serves_plaintext) {
+        let finish = Verb::Up.with("--allow lockout");
+        message!("switch direct clients and standalone gateways to TLS, then run ", finish)
+    } else {
+        return None;
+    };
+    let cause = "the nodes still accept clients without TLS";
+    Some(Problem::new(Severity::Warning, cause).advise(advice))
 }
 
 /// Returns the problems that a host's `facts` reveal. A running node reports its own problems, so

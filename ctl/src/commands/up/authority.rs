@@ -1,11 +1,10 @@
 //! Creates the CA that signs the certificates for the client ports.
 
-use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
 use api::messages::{Verb, message};
-use deploy::artifacts::certificates::{Authority, only_certificates};
+use deploy::artifacts::certificates::Authority;
 use deploy::discovery::certificate_findings::needs_initial_ca;
 use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
@@ -13,10 +12,10 @@ use hosts::{Certificates, Inventory, Tls};
 use serde_json::json;
 
 use crate::apply::{self, Change, LockWait, apply};
+use crate::cluster;
 use crate::error::internal;
 use crate::error::{Error, Result};
 use crate::job::Context;
-use crate::{cluster, files};
 
 /// Returns the `up` plan that `draft` builds. If the cluster is enabling TLS for the first time,
 /// creates the CA first.
@@ -89,8 +88,7 @@ impl Change for ReplaceCa {
     }
 }
 
-/// Gives the hosts a new CA, and adds its certificate to `ca_file`. Clients that use this file then
-/// trust both CAs.
+/// Gives the hosts a new CA. The gateways and `ca_file` then trust both CAs.
 async fn replace_automatic_ca(
     context: &Context,
     inventory: &Inventory,
@@ -99,23 +97,14 @@ async fn replace_automatic_ca(
 ) -> Result<()> {
     cluster::ensure_no_selection(context, "all nodes must have the same CA")?;
     let fleet = cluster::connect_to_change(context, inventory).await;
-    // After the change, the hosts no longer have the previous certificate.
-    cluster::ca_file::read_from_hosts(context, &mut inventory.clone(), &fleet).await;
     let desired = DesiredState::without_release(inventory);
-    let nodes = inventory.hosts.iter().collect();
-    let request = apply::request(context, Operation::ReplaceCa, desired, nodes);
+    let hosts = inventory.hosts.iter().chain(inventory.gateways()).collect();
+    let request = apply::request(context, Operation::ReplaceCa, desired, hosts);
     let applied = apply(context, &request, &fleet, lock, "up --new-ca", &ReplaceCa).await?;
-    if let Some(ca) = applied.plan.hosts[0].ca.as_ref().filter(|_| !context.global.dry_run) {
-        let previous = only_certificates(&fs::read(ca_file).unwrap_or_default());
-        files::write_atomically(ca_file, previous + ca.certificate())?;
-        context
-            .ui
-            .say(format!("added the new CA to {}: give it to your clients", ca_file.display()));
-    }
     if applied.report(context, Verb::Up.with("--new-ca"), json!({ "ca": ca_file })) {
         context.ui.hint(NEXT_STEP);
     }
-    Ok(())
+    applied.into_result()
 }
 
 /// Returns the paths of the CA certificate and key from the inventory.

@@ -5,12 +5,12 @@ use std::fmt;
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use certificate::{Chain, Key};
+use certificate::{Chain, Key, pem};
 use config::ClientTls;
 use hosts::{Host, Tls};
 
 use super::authority::{self, Authority};
-use super::{NOW, Pair, Trust, issued_names, trust};
+use super::{NOW, Pair, Trust, is_issued_by, issued_names, trust};
 use crate::error::Result;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -19,6 +19,9 @@ pub struct AutomaticCa {
     certificate: String,
     /// In PEM format.
     key: String,
+    /// The certificates of the CAs that this one replaces, in PEM format. Clients must trust them
+    /// until every node has a certificate from this one.
+    previous: Vec<String>,
 }
 
 /// Returns the validity of the CA and its certificates: from 2000 to 3000. With the CA's key on the
@@ -30,20 +33,34 @@ fn validity() -> Range<SystemTime> {
 
 impl AutomaticCa {
     pub fn generate() -> Result<AutomaticCa> {
-        let Pair { chain, key } = authority::generate(validity())?;
-        Ok(AutomaticCa { certificate: chain.to_pem(), key: key.to_pem() })
+        AutomaticCa::replacing("")
     }
 
-    /// Parses a host's copy. Returns `None` unless it is one certificate and its key.
+    /// Generates a CA that replaces those whose certificates are in the PEM text `previous`.
+    pub fn replacing(previous: &str) -> Result<AutomaticCa> {
+        let Pair { chain, key } = authority::generate(validity())?;
+        let text = chain.to_pem() + previous + &key.to_pem();
+        AutomaticCa::parse(&text).ok_or_else(|| authority::generation_error("invalid PEM text"))
+    }
+
+    /// Parses a host's copy. Returns `None` unless it has the key of its first certificate.
     pub fn parse(text: &str) -> Option<AutomaticCa> {
         let (chain, key) = (Chain::parse(text).ok()?, Key::parse(text).ok()?);
-        (chain.intermediates().is_empty() && chain.with_key(&key).is_ok())
-            .then(|| AutomaticCa { certificate: chain.to_pem(), key: key.to_pem() })
+        chain.with_key(&key).ok()?;
+        Some(AutomaticCa {
+            certificate: pem("CERTIFICATE", chain.leaf()),
+            key: key.to_pem(),
+            previous: chain.intermediates().iter().map(|der| pem("CERTIFICATE", der)).collect(),
+        })
     }
 
     /// Returns the file that a node's host stores. It contains the private key.
     pub fn to_secret_pem(&self) -> String {
-        format!("{}{}", self.certificate, self.key)
+        format!("{}{}{}", self.certificate, self.previous.concat(), self.key)
+    }
+
+    pub(crate) fn previous_certificates(&self) -> &[String] {
+        &self.previous
     }
 
     /// Returns the public certificate, in PEM format.
@@ -52,7 +69,7 @@ impl AutomaticCa {
     }
 
     pub fn has_issued(&self, installed: &ClientTls) -> bool {
-        Pair::parse(installed).is_ok_and(|pair| self.trust().verify(&pair.chain, &[], *NOW).is_ok())
+        is_issued_by(&self.certificate, installed)
     }
 
     /// Returns the host's installed certificate if this CA issued it for all required names, and a

@@ -162,13 +162,14 @@ fn plaintext_cluster_moves_to_tls_without_an_error_for_gateway_clients() {
     system.with_queue(["n3", "n3"], || {
         system.ctl("call PING").expect(7).prints("no certificates yet");
         system.ctl("up -n n1,gw --yes").expect(0).prints("no CA yet");
+        system.await_status(&["gives them certificates"]);
         system.ctl("up --yes").expect(0).prints("still to do: ").prints("up --allow lockout");
         direct.set::<_, _, ()>("direct", "still works").unwrap();
         until("only the direct client uses plaintext", || {
             ["n1", "n2"].map(plain_count) == ["1", "0"]
         });
         system.await_status(&["clients need no TLS", "still accept clients without TLS"]);
-        system.ctl("up --dry-run --detailed-exitcode").expect(10);
+        system.ctl("up --dry-run --detailed-exitcode").expect(10).prints("locks them out");
 
         system.ctl("up --yes --allow lockout").expect(0).prints("~ tls: allowed -> required");
         assert!(direct.get::<_, String>("direct").is_err());
@@ -214,11 +215,18 @@ fn gateways_follow_new_members_a_recovery_and_a_new_ca() {
     assert_served("n1");
     assert_eq!(read_ca(), first_ca);
 
-    system.ctl("up --new-ca --yes").expect(0).prints("added the new CA");
-    assert!(read_ca().starts_with(&first_ca) && read_ca() != first_ca);
+    system.ctl("up --new-ca --yes").expect(0).prints("the cluster has a new CA");
+    assert!(read_ca().contains(&first_ca) && read_ca() != first_ca);
     assert_served("n1");
     system.ctl("up --yes").expect(2).prints("trust only the current CA");
-    system.with_queue(["n5", "n5"], || drop(system.ctl("up --yes --allow lockout").expect(0)));
+    system.with_queue(["n5", "n5"], || {
+        // The gateway is not selected, but it trusts the new CA already.
+        system.ctl("up -n n1,n2 --yes --allow lockout").expect(0);
+        system.ctl("restart -n n1,n2 --yes").expect(0);
+        system.ctl("stop -n n4 --yes").expect(0);
+        system.connect("n5");
+        system.ctl("up --yes --allow lockout,undo-stop").expect(0);
+    });
     assert!(!read_ca().contains(&first_ca));
     assert_served("n1");
 
