@@ -307,7 +307,10 @@ fn packets_for_a_lab_never_follow_the_default_route() {
         "ip link delete pxl1; ip -all netns delete; ip route flush type unreachable; rm /run/*.key",
     );
     let error = hosts::load(lab.inventory()).unwrap_err().to_string();
-    assert!(error.contains("cargo xtask lab up"), "{error}");
+    // Errors quote no comments, but this one points to the line whose comment says what to do.
+    let text = std::fs::read_to_string(lab.inventory()).unwrap();
+    let line = 1 + text.lines().position(|line| line.contains("cargo xtask lab up")).unwrap();
+    assert!(error.contains(&format!("inventory.toml:{line}:")), "{error}");
     assert!(String::from_utf8_lossy(&ssh(lab, "n1", "true").stderr).contains("pxl1"));
     Lab::up(&settings("packets", dir, 1)).unwrap();
     hosts::load(lab.inventory()).unwrap();

@@ -210,6 +210,7 @@ fn gateways_follow_new_members_a_recovery_and_a_new_ca() {
     for host in ["n1", "n2"] {
         lose_files(host);
     }
+    until("n4 has no leader", || system.site().node_status("n4")["leader"].is_null());
     let name = system.site().lab.name();
     system.ctl(&format!("recover --yes --accept-data-loss {name} --allow missing-data")).expect(0);
     assert_served("n1");
