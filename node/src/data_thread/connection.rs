@@ -169,6 +169,8 @@ struct ConnectionTask<'a> {
     /// ones before those could authenticate.
     has_early_data: bool,
     next_heartbeat_at: Cell<Instant>,
+    /// The time that this client has used of the unauthenticated clients' share.
+    unauthenticated_time: Duration,
 }
 
 impl<'a> ConnectionTask<'a> {
@@ -188,6 +190,7 @@ impl<'a> ConnectionTask<'a> {
             has_early_data: rustix::io::ioctl_fionread(&connection.stream)
                 .is_ok_and(|bytes| bytes > 0),
             next_heartbeat_at: Cell::new(Instant::now()),
+            unauthenticated_time: Duration::ZERO,
         }
     }
 
@@ -254,6 +257,11 @@ impl<'a> ConnectionTask<'a> {
         Ok(())
     }
 
+    fn has_authenticated(&self) -> bool {
+        let clients = &self.handle.thread.borrow().data.clients.table;
+        clients.get(self.id).is_some_and(|client| !client.connection.is_unauthenticated())
+    }
+
     fn is_heartbeat(&self) -> bool {
         self.handle.thread.borrow().connections.is_heartbeat(self.id)
     }
@@ -283,6 +291,12 @@ impl<'a> ConnectionTask<'a> {
             Intake::ReadAhead => self.read_ahead(),
             Intake::Pause => Ok(()),
         };
+        if is_unauthenticated {
+            self.unauthenticated_time += permit.busy_time();
+            if self.has_authenticated() {
+                self.handle.scheduler.refund(std::mem::take(&mut self.unauthenticated_time));
+            }
+        }
         match outcome {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
             Err(error) if error.kind() == ErrorKind::InvalidData => {

@@ -4,8 +4,9 @@
 //!
 //! All unauthenticated clients share one position in the queue, so an authenticated client waits
 //! for at most one of them, even if thousands are busy. Together they get at most a quarter of the
-//! time. Gateway heartbeats are unauthenticated too. They queue like authenticated clients, but get
-//! only a few short turns per second.
+//! time. A client that goes on to authenticate earns its time back, so this share does not slow down
+//! a gateway that reconnects thousands of clients. Gateway heartbeats are unauthenticated too. They
+//! queue like authenticated clients, but get only a few short turns per second.
 //!
 //! Pipelining clients share a queue budget of [`PIPELINED_MAX`] requests, so a client that sends
 //! single requests waits for only a few pipelines, even if thousands have arrived.
@@ -28,6 +29,9 @@ const UNAUTHENTICATED_SHARE: u32 = 4;
 /// which is not the client's fault.
 const TURN_MAX: Duration = Duration::from_millis(2);
 const HANDSHAKE_TURN_MAX: Duration = Duration::from_millis(20);
+/// The maximum time that successful authentications can save up for other unauthenticated clients.
+/// It covers the handshakes that one gateway has in progress.
+const CREDIT_MAX: Duration = Duration::from_millis(100);
 /// Minimum time between turns for one gateway's heartbeats: half the heartbeat interval.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(50);
 /// A connection counts as *pipelining* if it sent more requests than this in its last turn. A short
@@ -48,6 +52,8 @@ pub(super) struct ConnectionScheduler {
     unauthenticated: Mutex<()>,
     /// The time at which unauthenticated clients are back within their time share.
     unauthenticated_due_at: Cell<Instant>,
+    /// Time that unauthenticated clients may use on top of their share.
+    credit: Cell<Duration>,
     /// True while the permit is withheld because the event loop must run first.
     is_closed: Cell<bool>,
     interval_ends_at: Cell<Option<Instant>>,
@@ -71,6 +77,7 @@ impl Default for ConnectionScheduler {
             pipelined: Semaphore::new(PIPELINED_MAX as usize),
             unauthenticated: Mutex::new(()),
             unauthenticated_due_at: Cell::new(Instant::now()),
+            credit: Cell::new(Duration::ZERO),
             is_closed: Cell::new(false),
             interval_ends_at: Cell::new(None),
             closed: Notify::new(),
@@ -126,6 +133,12 @@ impl ConnectionScheduler {
         self.enter().await
     }
 
+    /// Gives back the time that a client used before it authenticated. The refund is doubled to also
+    /// cover accepting its connection, which is not measured per client.
+    pub(super) fn refund(&self, busy_time: Duration) {
+        self.credit.update(|credit| (credit + 2 * busy_time).min(CREDIT_MAX));
+    }
+
     /// Returns true if connections have run for `INTERVAL` since the event loop last ran. The task
     /// should then stop after its current request.
     pub(super) fn is_interval_over(&self) -> bool {
@@ -145,14 +158,22 @@ impl WorkPermit<'_> {
     pub(super) fn use_for_handshake(&mut self) {
         self.turn_max = HANDSHAKE_TURN_MAX;
     }
+
+    /// Returns the time that this turn has used of the unauthenticated clients' share so far.
+    pub(super) fn busy_time(&self) -> Duration {
+        let began_at = self.unauthenticated_client.as_ref().map(|(_, began_at)| began_at);
+        began_at.map_or(Duration::ZERO, |began_at| began_at.elapsed().min(self.turn_max))
+    }
 }
 
 impl Drop for WorkPermit<'_> {
     fn drop(&mut self) {
         if let Some((_, began_at)) = self.unauthenticated_client {
-            let busy_time = began_at.elapsed().min(self.turn_max);
+            let (busy_time, credit) = (self.busy_time(), self.scheduler.credit.get());
+            self.scheduler.credit.set(credit.saturating_sub(busy_time));
+            let charged = busy_time.saturating_sub(credit);
             let due_at = &self.scheduler.unauthenticated_due_at;
-            due_at.set(due_at.get().max(began_at) + UNAUTHENTICATED_SHARE * busy_time);
+            due_at.set(due_at.get().max(began_at) + UNAUTHENTICATED_SHARE * charged);
         }
         if self.scheduler.is_interval_over() {
             self.scheduler.is_closed.set(true);
@@ -274,6 +295,27 @@ mod tests {
             scheduler.reopen();
         }
         assert_eq!(began_at.elapsed(), 10 * UNAUTHENTICATED_SHARE * INTERVAL + INTERVAL);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_that_authenticate_run_at_full_speed_but_save_up_little_for_others() {
+        let scheduler = ConnectionScheduler::default();
+        let time_for = async |turns: u32, authenticates: bool| {
+            let began_at = Instant::now();
+            for _ in 0..turns {
+                let permit = scheduler.enter_as_unauthenticated(&Default::default()).await;
+                tokio::time::advance(INTERVAL).await;
+                if authenticates {
+                    scheduler.refund(permit.busy_time());
+                }
+                drop(permit);
+                scheduler.reopen();
+            }
+            began_at.elapsed()
+        };
+        assert_eq!(time_for(1_000, true).await, 1_000 * INTERVAL);
+        let limited = UNAUTHENTICATED_SHARE * (999 * INTERVAL - CREDIT_MAX);
+        assert!(time_for(1_000, false).await >= limited);
     }
 
     /// Signing with a large RSA key takes several intervals.
