@@ -20,7 +20,7 @@ use crate::job::Context;
 /// Collect status, metrics, logs, settings and host details from all nodes into one archive.
 ///
 /// The archive includes only values that are known to be harmless, such as numbers, addresses,
-/// directories and the names of hosts and accounts. All others are replaced by <hidden>.
+/// directories and the names of hosts and accounts. All others are replaced by `<hidden>`.
 ///
 /// Unreachable hosts do not stop the command: PROBLEMS.txt in the archive lists everything that is
 /// missing.

@@ -45,7 +45,11 @@ mod long_runs {
         system.with_queue([BUSY, BUSY], || {
             installation.await_clients([2, 0]);
             system.ctl(up).expect(code).prints(warning);
-            system.ctl(up).expect(code).prints("No changes. ").never_prints(" started ");
+            system
+                .ctl(up)
+                .expect(code)
+                .prints("No changes before the last")
+                .never_prints(" started ");
             installation.check("Upgraded", &[BUSY]);
 
             system.ctl("rollback --yes").expect(0);
