@@ -113,6 +113,9 @@ pub fn local_address(listen: SocketAddr) -> SocketAddr {
 const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 const DEFAULT_RETENTION: Duration = Duration::from_secs(15 * 86_400);
 pub const PROMETHEUS_CONFIG: &str = "prometheus/prometheus.yml";
+const GRAFANA_CONFIG: &str = "grafana/grafana.ini";
+const GRAFANA_DATA_SOURCES: &str = "grafana/provisioning/datasources/paxos.yml";
+const GRAFANA_DATA_DIR: &str = "grafana/data";
 /// The Alertmanager configuration that a monitor generates from the receivers in the inventory.
 pub const ALERTMANAGER_CONFIG: &str = "alertmanager/alertmanager.yml";
 /// Where Alertmanager records which notifications it has sent.
@@ -228,7 +231,7 @@ pub fn alertmanagers_file(alertmanagers: &[Alertmanager]) -> File {
 /// file. The temporary name does not end in `.json`, because Prometheus watches `*.json`.
 pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     for directory in
-        ["prometheus/data", "prometheus/targets", grafana::DATA_DIR, custom::DASHBOARDS_DIR]
+        ["prometheus/data", "prometheus/targets", GRAFANA_DATA_DIR, custom::DASHBOARDS_DIR]
     {
         fs::create_dir_all(dir.join(directory))?;
     }

@@ -16,7 +16,9 @@ use api::service::ComponentSettings;
 use serde_json::Value;
 
 use crate::monitor::password::Password;
-use crate::monitor::{self, CommandLine, File};
+use crate::monitor::{
+    self, CommandLine, File, GRAFANA_CONFIG, GRAFANA_DATA_DIR, GRAFANA_DATA_SOURCES,
+};
 
 /// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
 pub const OVERVIEW: &str = include_str!("../../grafana/dashboards/cluster.json");
@@ -32,8 +34,8 @@ pub const SLOW_DATA_SOURCE_UID: &str = "paxos-prometheus-1m";
 /// The path and template for each Grafana configuration file. [`files`] substitutes the actual
 /// settings.
 const FILES: [(&str, &str); 5] = [
-    (CONFIG, include_str!("../../grafana/grafana.ini")),
-    (DATA_SOURCES, include_str!("../../grafana/provisioning/datasources/paxos.yml")),
+    (GRAFANA_CONFIG, include_str!("../../grafana/grafana.ini")),
+    (GRAFANA_DATA_SOURCES, include_str!("../../grafana/provisioning/datasources/paxos.yml")),
     (
         "grafana/provisioning/dashboards/paxos.yml",
         include_str!("../../grafana/provisioning/dashboards/paxos.yml"),
@@ -41,9 +43,6 @@ const FILES: [(&str, &str); 5] = [
     ("grafana/dashboards/cluster.json", OVERVIEW),
     ("grafana/dashboards/details.json", DETAILS),
 ];
-pub(super) const CONFIG: &str = "grafana/grafana.ini";
-pub(super) const DATA_SOURCES: &str = "grafana/provisioning/datasources/paxos.yml";
-pub(crate) const DATA_DIR: &str = "grafana/data";
 
 /// Grafana's official packages put only a wrapper script in `PATH`. We prefer the real binary,
 /// because older versions of the script do not forward signals, which would prevent us from
@@ -130,7 +129,7 @@ pub fn command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
     // Each Grafana plugin listens on a Unix socket, in /tmp by default. We use the data directory
     // instead, because systemd deletes old files in /tmp, and makes it read-only for a unit without
     // `PrivateTmp`.
-    let socket_dir = dir.join(DATA_DIR).display().to_string();
+    let socket_dir = dir.join(GRAFANA_DATA_DIR).display().to_string();
     let mut environment = Vec::new();
     if socket_dir.len() <= SOCKET_DIR_BYTES_MAX {
         environment.push(("PLUGIN_UNIX_SOCKET_DIR", socket_dir));
@@ -141,7 +140,7 @@ pub fn command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
         args: vec![
             "server".to_owned(),
             format!("--homepath={}", InstallDirs::detect().home.display()),
-            format!("--config={}", dir.join(CONFIG).display()),
+            format!("--config={}", dir.join(GRAFANA_CONFIG).display()),
         ],
         environment,
         listen: settings.grafana,

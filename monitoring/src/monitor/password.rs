@@ -15,7 +15,9 @@ use api::service::ComponentSettings;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::{File, PROMETHEUS_CONFIG, grafana, local_address};
+use super::{
+    File, GRAFANA_CONFIG, GRAFANA_DATA_DIR, GRAFANA_DATA_SOURCES, PROMETHEUS_CONFIG, local_address,
+};
 use crate::http::{self, Response};
 
 /// The file that holds the password, relative to the monitor's data directory.
@@ -65,7 +67,7 @@ impl Password {
             result => return result,
         }
         // Grafana takes the password from its settings only when it creates its database.
-        match fs::remove_dir_all(dir.join(grafana::DATA_DIR)) {
+        match fs::remove_dir_all(dir.join(GRAFANA_DATA_DIR)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -136,17 +138,17 @@ impl Password {
                 "{access}    basicAuth: true\n    basicAuthUser: {USER}\n    \
                  secureJsonData: {{basicAuthPassword: '{password}'}}\n"
             );
-            replace(grafana::DATA_SOURCES, access, login);
+            replace(GRAFANA_DATA_SOURCES, access, login);
         }
         if is_required(settings.grafana) {
             let anonymous = "[auth.anonymous]\nenabled = ";
-            replace(grafana::CONFIG, &format!("{anonymous}true"), format!("{anonymous}false"));
+            replace(GRAFANA_CONFIG, &format!("{anonymous}true"), format!("{anonymous}false"));
             // Nobody can guess the password, but wrong guesses would lock the operator out.
             let admin = format!(
                 "admin_user = {USER}\nadmin_password = {password}\n\
                  disable_brute_force_login_protection = true"
             );
-            replace(grafana::CONFIG, "disable_initial_admin_creation = true", admin);
+            replace(GRAFANA_CONFIG, "disable_initial_admin_creation = true", admin);
         }
     }
 }
@@ -158,7 +160,7 @@ mod tests {
     #[test]
     fn password_is_kept_and_a_new_one_resets_grafana() {
         let dir = tempfile::tempdir().unwrap();
-        let (dir, database) = (dir.path(), dir.path().join(grafana::DATA_DIR).join("grafana.db"));
+        let (dir, database) = (dir.path(), dir.path().join(GRAFANA_DATA_DIR).join("grafana.db"));
         let first = Password::read_or_create(dir).unwrap().0;
         fs::write(&database, "").unwrap();
         assert_eq!(Password::read_or_create(dir).unwrap().0, first);

@@ -331,6 +331,11 @@ impl Service for MonitorService {
     }
 }
 
+/// Reads the running monitor's password, for a command that runs in another process.
+fn read_password(dir: &Path) -> Result<Password> {
+    Password::read(dir).context("cannot read the monitor's password; a restart generates a new one")
+}
+
 /// Fetches `path` from one of the monitor's components. Returns `None` unless the HTTP status is 200.
 async fn read_local(password: &Password, listen: SocketAddr, path: &str) -> Option<String> {
     let response = password.get(listen, path, RESPONSE_TIMEOUT).await.ok()?;

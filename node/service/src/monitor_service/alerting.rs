@@ -17,7 +17,7 @@ use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
 
 use super::deliveries::{self, Failures};
 use super::periodic::Periodic;
-use super::{accepts_connections, direct_alerts, read_local, silences, web};
+use super::{accepts_connections, direct_alerts, read_local, read_password, silences, web};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,11 +53,6 @@ pub(crate) async fn await_accepted(
         request_reload(&password.alertmanager(own.alertmanager)).await?;
     }
     Ok(())
-}
-
-/// Reads the running monitor's password, for a command that runs in another process.
-pub(super) fn read_password(dir: &Path) -> Result<Password> {
-    Password::read(dir).context("cannot read the monitor's password; a restart generates a new one")
 }
 
 async fn request_reload(alertmanager: &Alertmanager) -> Result<()> {

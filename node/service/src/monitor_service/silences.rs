@@ -19,8 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::alerting::read_password;
-use super::{accepts_connections, direct_alerts, web};
+use super::{accepts_connections, direct_alerts, read_password, web};
 use crate::Runner;
 use crate::service::read_access;
 

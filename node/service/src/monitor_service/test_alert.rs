@@ -9,9 +9,8 @@ use api::service::{Delivery, DeliveryOutcome, MonitorSettings};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::alerting::read_password;
 use super::deliveries::{self, Attempts};
-use super::{MonitorService, direct_alerts, web};
+use super::{MonitorService, direct_alerts, read_password, web};
 use crate::Runner;
 use crate::service::{Service, read_access};
 
