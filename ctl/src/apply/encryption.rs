@@ -45,8 +45,9 @@ impl<C: Change> Driver<'_, C> {
             return Ok(());
         }
         let nodes = cluster_state::read(self.nodes).await;
-        // All nodes run the same release by now. Release 0.4 does not report plaintext, and dismisses a gateway's clients when it closes
-        // their plaintext connections.
+        // A node of release 0.4 would disconnect a gateway's clients when it closes their plaintext
+        // connections. Its status does not say that it serves plaintext, which identifies it. All
+        // nodes run the same release by now, so one newer node is proof enough.
         let keeps_gateway_clients = |(member, report): &(Member, NodeReport)| {
             member.host.listen.is_loopback()
                 || report.status().is_some_and(NodeStatus::serves_plaintext)
