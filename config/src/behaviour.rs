@@ -29,7 +29,7 @@ settings!(Behaviour {
     /// Serialized only if false, because release 0.2 rejects this key.
     #[serde(skip_serializing_if = "is_true")]
     leave_slow_leader: bool = true, boolean();
-    reads: Reads = Reads::Lease, word();
+    reads: Reads = Reads::Quorum, word();
     lease_ms: u64 = 100, integer(LEASE_MS);
     drift_percent: u32 = 20, integer(DRIFT_PERCENT);
     window_slots: u64 = 256, integer(1..=65_536);

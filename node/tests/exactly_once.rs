@@ -42,14 +42,15 @@ const HOUR_MS: i64 = 3_600_000;
 /// earlier write.
 #[test]
 pub(crate) fn pipeline_sees_its_own_writes_and_gets_replies_in_order() {
-    let (mut cluster, leader, client) = Cluster::with_client(3);
-    let pipeline = "SET k 1; WATCH k; GET k; MULTI; INCR k; PING; EXEC; GET k";
-    let replies = cluster.ask(leader, client, pipeline);
-    assert_eq!(replies, "+OK +OK $1 +OK +QUEUED +QUEUED *2 :2 +PONG $2");
-    let pipeline = "WATCH k; SET k 5; MULTI; INCR k; EXEC; UNWATCH; MULTI; INCR k; EXEC";
-    let replies = cluster.ask(leader, client, pipeline);
-    assert_eq!(replies, "+OK +OK +OK +QUEUED *-1 +OK +OK +QUEUED *1 :6");
-    cluster.assert_equal();
+    for (mut cluster, leader, client) in [Cluster::with_client(3), Cluster::with_leases()] {
+        let pipeline = "SET k 1; WATCH k; GET k; MULTI; INCR k; PING; EXEC; GET k";
+        let replies = cluster.ask(leader, client, pipeline);
+        assert_eq!(replies, "+OK +OK $1 +OK +QUEUED +QUEUED *2 :2 +PONG $2");
+        let pipeline = "WATCH k; SET k 5; MULTI; INCR k; EXEC; UNWATCH; MULTI; INCR k; EXEC";
+        let replies = cluster.ask(leader, client, pipeline);
+        assert_eq!(replies, "+OK +OK +OK +QUEUED *-1 +OK +OK +QUEUED *1 :6");
+        cluster.assert_equal();
+    }
 }
 
 #[test]

@@ -86,9 +86,9 @@ enum Change {
     Rebuild(NewMember),
     /// Change the lease settings of all members.
     ///
-    /// These settings are stored in the replicated log. The values in the nodes' settings files
-    /// apply only when a new cluster is created. The leader rejects a lease that is incompatible
-    /// with the election timeouts.
+    /// These settings matter only with `reads = "lease"`. They are stored in the replicated log. The
+    /// values in the nodes' settings files apply only when a new cluster is created. The leader
+    /// rejects a lease that is incompatible with the election timeouts.
     #[command(group = clap::ArgGroup::new("setting").required(true).multiple(true))]
     Settings {
         /// Lease duration in milliseconds. While it holds a lease, the leader serves reads without

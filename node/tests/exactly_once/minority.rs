@@ -13,7 +13,7 @@ use super::cluster::Cluster;
 #[ignore = "slow"]
 fn write_accepted_by_a_minority_is_seen_by_all_later_quorums_or_by_none() {
     for is_seen in [true, false] {
-        let (mut cluster, old, client) = Cluster::with_client(3);
+        let (mut cluster, old, client) = Cluster::with_leases();
         assert_eq!(cluster.ask(old, client, "SET k before"), "+OK");
         cluster.wait(200);
         cluster.partition(old);

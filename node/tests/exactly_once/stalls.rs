@@ -86,7 +86,7 @@ pub(crate) fn batch_that_races_with_the_write_timeout_is_not_executed() {
 /// a read under that lease.
 #[test]
 pub(crate) fn lease_expires_while_still_in_the_mailbox() {
-    let (mut cluster, leader, client) = Cluster::with_client(3);
+    let (mut cluster, leader, client) = Cluster::with_leases();
     assert_eq!(cluster.ask(leader, client, "SET k old"), "+OK");
     cluster.wait(100);
     let lease = cluster.nodes[leader].to_data.lease;

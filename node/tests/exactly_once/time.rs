@@ -80,8 +80,7 @@ pub(crate) fn keys_expire_only_by_log_time() {
 /// timestamp, so it expires before the other nodes may elect a new leader.
 #[test]
 pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
-    let mut cluster = Cluster::new(3);
-    let leader = cluster.leader();
+    let (mut cluster, leader, _) = Cluster::with_leases();
     cluster.wait(500);
     let (now, replica) = (cluster.now(leader), &cluster.nodes[leader].replica);
     let terms = replica.lease_terms();
@@ -130,8 +129,7 @@ fn locks_survive_a_first_leader_a_year_behind() {
 #[test]
 pub(crate) fn lock_survives_a_clock_jump_during_an_election() {
     for skew_ms in YEAR_AND_DAY_MS {
-        let mut cluster = Cluster::new(3);
-        let (leader, client) = cluster.client_of_leader();
+        let (mut cluster, leader, client) = Cluster::with_leases();
         assert_eq!(cluster.ask(leader, client, "SET lock me PX 10000"), "+OK");
         cluster.partition(leader);
         for index in 0..3 {

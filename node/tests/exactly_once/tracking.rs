@@ -81,9 +81,10 @@ fn blocked_client_gets_invalidations_while_it_waits() {
 }
 
 #[test]
-fn old_value_of_a_long_read_is_invalidated_after_its_reply() {
+pub(crate) fn old_value_of_a_long_read_is_invalidated_after_its_reply() {
     for (options, early) in [("ON", ""), ("ON BCAST", ">2 $invalidate *1 $k")] {
-        let (mut cluster, leader, follower) = Cluster::with_follower();
+        let (mut cluster, leader, _) = Cluster::with_leases();
+        let follower = (leader + 1) % 3;
         run_commands(&mut cluster, follower, "SET k old");
         let client = tracker(&mut cluster, leader, &format!("CLIENT TRACKING {options}"));
         cluster.send(leader, client, &format!("{LONG_GET} k"));

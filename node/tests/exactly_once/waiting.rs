@@ -191,7 +191,8 @@ fn nodes_with_idle_workers_get_equal_shares() {
     ] {
         let (counts, total) = (job_counts(load), PUSH_COUNT * load.jobs_per_push);
         assert_eq!(counts.iter().sum::<usize>(), total, "{load:?}: {counts:?}");
-        let least = total / counts.len() * 3 / 4;
+        // A busy follower's workers return later than the leader's, by one forwarded read.
+        let least = total / counts.len() * 2 / 3;
         assert!(counts.iter().all(|count| *count >= least), "{load:?}: {counts:?}");
     }
 }

@@ -61,6 +61,7 @@ rare! {
     FullLeaderLeft: "a leader with a full disk stepped down",
     Stopped: "a process stopped after a signal",
     Paused: "a process was paused",
+    ClocksStopped: "a machine was paused together with its clocks",
     WallClockJumped: "a wall clock jumped",
     LinksCut: "links were cut",
     OneWay: "links were cut in one direction",

@@ -67,6 +67,7 @@ impl Simulation {
                 self.pause(leader);
                 self.suspended.insert(leader);
             }
+            Fault::FreezeLeader => self.freeze(leader),
             Fault::Stop => self.stop(victim),
             Fault::StopLeader => self.stop(leader),
             Fault::WallClockJumps => self.wall_clock_jumps(),
@@ -174,6 +175,17 @@ impl Simulation {
         if self.process(node).is_some() && !self.paused_until_us.contains_key(&node) {
             self.coverage.count(Rare::Paused);
             self.paused_until_us.insert(node, until_us);
+        }
+    }
+
+    /// Suspends a machine and stops its clocks, so that it cannot notice how much time has passed.
+    fn freeze(&mut self, node: NodeId) {
+        self.pause(node);
+        if let Some(&until_us) = self.paused_until_us.get(&node) {
+            self.suspended.insert(node);
+            let machine = self.machines.get_mut(&node).expect("the machine exists");
+            machine.clock_stops.add(self.time_us..until_us);
+            self.coverage.count(Rare::ClocksStopped);
         }
     }
 

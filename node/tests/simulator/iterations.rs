@@ -155,6 +155,8 @@ impl Simulation {
     pub(super) fn wake(&mut self, node: NodeId) {
         self.paused_until_us.remove(&node);
         self.suspended.remove(&node);
+        let machine = self.machines.get_mut(&node).expect("the machine exists");
+        machine.clock_stops.end(self.time_us);
     }
 
     fn process_result(&mut self, node: NodeId, nonce: u64, result: IterationResult) {

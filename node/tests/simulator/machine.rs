@@ -33,6 +33,7 @@ use store::resp::RequestParser;
 use crate::broken::{Broken, LyingDisk};
 use crate::chance::Chance;
 use crate::clock::Clock;
+use crate::clock_stops::ClockStops;
 use crate::identities::{Backup, CLUSTER, Formatted, incarnation};
 use crate::peer_connections::PeerConnections;
 use crate::plan::CHUNK_BYTES;
@@ -49,6 +50,7 @@ pub struct Connection(pub u64);
 pub struct Machine {
     pub id: NodeId,
     pub clock: Clock,
+    pub clock_stops: ClockStops,
     pub journal: FaultyDisk,
     pub snapshots: FaultyDisk,
     pub options: Options,
@@ -254,6 +256,7 @@ impl Machine {
         Machine {
             id,
             clock: Clock::TRUE,
+            clock_stops: ClockStops::default(),
             journal,
             snapshots: disk(seed),
             options,
@@ -278,7 +281,7 @@ impl Machine {
     }
 
     pub fn now(&self, time_us: u64) -> Now {
-        self.clock.now(time_us)
+        self.clock.now(self.clock_stops.running_us(time_us))
     }
 
     pub fn nonce(&self) -> Option<u64> {

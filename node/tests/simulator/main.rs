@@ -18,6 +18,7 @@ mod checker;
 mod clients;
 #[path = "../../paxos/tests/harness/clock.rs"]
 mod clock;
+mod clock_stops;
 mod corruption;
 mod coverage;
 mod disks;
@@ -33,6 +34,7 @@ mod identities;
 mod iterations;
 mod lifecycle;
 mod machine;
+mod paused_machines;
 mod peer_connections;
 mod plan;
 #[path = "../../paxos/tests/harness/rare.rs"]

@@ -96,6 +96,9 @@ pub enum Fault {
     Pause,
     PauseLeader,
     SuspendLeader,
+    /// A hypervisor pauses the leader's virtual machine, and both of its clocks stand still. Leases
+    /// are not safe under this fault, so only runs without them include it.
+    FreezeLeader,
     /// The process stops as on SIGTERM. A leader transfers its leadership first.
     Stop,
     StopLeader,
@@ -207,6 +210,9 @@ impl Plan {
         plan.has_actors = has_actors(seed) && broken.is_none();
         if plan.has_actors && favors_snapshots(seed) {
             plan.favor_snapshots();
+        }
+        if plan.behaviour.reads == Reads::Quorum && broken.is_none() && seed.is_multiple_of(2) {
+            plan.faults.extend([Fault::FreezeLeader; 3]);
         }
         if favors_stale_disks(seed) {
             plan.favor_stale_disks(seed);

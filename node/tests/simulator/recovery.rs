@@ -81,9 +81,8 @@ impl Simulation {
             let event = self.queue.remove(&key).expect("the key was just found");
             self.queue.insert((now_us, key.1), event);
         }
-        self.paused_until_us.clear();
-        self.suspended.clear();
         for id in self.ids() {
+            self.wake(id);
             self.restore_current_dir(id);
             // Some faults make a disk fail only after a few more operations. If such a failure is
             // still pending, cut the node's power now, so that nothing fails during recovery.

@@ -262,7 +262,12 @@ pub(super) const IDLE_US: u64 = 100 * MS;
 pub(super) const FULL_PAUSE_US: u64 = 50 * MS;
 
 pub fn run(run: Run) -> Outcome {
-    let mut simulation = Simulation::new(run);
+    run_with(run, |_| {})
+}
+
+/// Like [`run`], but `change` modifies the plan first.
+pub fn run_with(run: Run, change: impl FnOnce(&mut Plan)) -> Outcome {
+    let mut simulation = Simulation::with_plan(run, change);
     let panicked = catch_panic(|| simulation.simulate());
     let mut coverage = simulation.coverage;
     coverage.merge(&simulation.clients.coverage);
@@ -283,7 +288,7 @@ pub fn run(run: Run) -> Outcome {
 /// Runs a seed and returns the names of the key encodings and random commands that never took
 /// effect during the run.
 pub fn missing_commands(seed: u64) -> BTreeSet<String> {
-    let mut simulation = Simulation::new(Run { seed, ..Run::default() });
+    let mut simulation = Simulation::with_plan(Run { seed, ..Run::default() }, |_| {});
     simulation.simulate();
     let mut missing = BTreeSet::from_iter(simulation.clients.variety.untested_commands());
     missing.extend(encodings::all().map(|encoding| encoding.suffix.to_owned()));
@@ -298,11 +303,7 @@ pub fn missing_commands(seed: u64) -> BTreeSet<String> {
 }
 
 impl Simulation {
-    fn new(run: Run) -> Simulation {
-        Simulation::with_plan(run, |_| {})
-    }
-
-    pub(super) fn with_plan(run: Run, change: fn(&mut Plan)) -> Simulation {
+    pub(super) fn with_plan(run: Run, change: impl FnOnce(&mut Plan)) -> Simulation {
         let mut chance = Chance::new(run.seed);
         let mut plan = Plan::of(run.seed, run.broken, &run.omissions, &mut chance);
         change(&mut plan);

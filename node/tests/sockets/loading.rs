@@ -2,7 +2,7 @@
 //! afterward.
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::net::{TcpListener, TcpStream};
 
 use super::ask;
@@ -46,7 +46,11 @@ fn loading_node_refuses_connections_and_its_health_checks_say_why() {
     let (is_ready, readyz) = endpoint("/readyz");
     assert!(!is_ready && readyz.starts_with("not ready: loading for "), "{readyz}");
 
-    fs::write(&pipe, "0\nversion 2\n").unwrap();
+    // The node reads this path again, so remove the pipe before releasing the first read.
+    let mut writer = fs::File::options().write(true).open(&pipe).unwrap();
+    fs::remove_file(&pipe).unwrap();
+    writer.write_all(b"0\nversion 2\n").unwrap();
+    drop(writer);
     until("the node serves clients", || ask(address, b"PING\r\n").as_deref() == Some("+PONG\r\n"));
     drop(nodes);
 }
