@@ -60,7 +60,7 @@ pub use membership::{Membership, membership_of, newest_configuration};
 pub use operation::{Group, MemberChange, Operation, Request, Stage};
 pub use operators::{NamedChanges, Transition, UndoneChange};
 pub use reboot::reboot;
-pub use restore::{interrupted_restore, read_disks, restore};
+pub use restore::{interrupted_restore, read_disks, restore, wrong_clock_risk};
 pub use risks::{Risk, RiskKind};
 pub use schedule::ScheduledStep;
 pub use show::{Line, short_lines};

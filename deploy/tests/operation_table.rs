@@ -33,7 +33,7 @@ struct Case {
     world: World,
     host: Host,
     /// The risks of the users in the backup that a restore is given.
-    user_risks: Vec<Risk>,
+    restore_risks: Vec<Risk>,
 }
 
 impl Case {
@@ -45,7 +45,7 @@ impl Case {
         world.inventory.services =
             hosts::parse(&text, "demo.toml", "/tmp".as_ref()).unwrap().services;
         let host = world.inventory.all_hosts().find(|host| host.role() == role).unwrap().clone();
-        let mut case = Case { world, host, user_risks: Vec::new() };
+        let mut case = Case { world, host, restore_risks: Vec::new() };
         if role != Role::Node {
             case.install_service();
         }
@@ -152,7 +152,10 @@ impl Case {
                 });
                 stop(self.facts());
             }
-            RiskKind::RevokedAccess => self.user_risks.push(revoked_access_risk("the user app")),
+            RiskKind::RevokedAccess => self.restore_risks.push(revoked_access_risk("the user app")),
+            RiskKind::WrongClock => {
+                self.restore_risks.push(deploy::plan::wrong_clock_risk("n1", 60_000))
+            }
             RiskKind::UndoOthers => {
                 let change = self.install_settings(|inventory, host| {
                     inventory.security.scrape_from.push("10.0.9.0/24".to_owned());
@@ -179,8 +182,8 @@ impl Case {
 
     /// Returns `None` if the operation does not apply to this role.
     fn plan<'a>(&'a self, mut operation: Operation<'a>) -> Option<deploy::Result<Plan>> {
-        if let Operation::Restore { user_risks, .. } = &mut operation {
-            *user_risks = &self.user_risks;
+        if let Operation::Restore { risks, .. } = &mut operation {
+            *risks = &self.restore_risks;
         }
         let World { inventory, releases, facts } = &self.world;
         let mut facts = facts.clone();
@@ -274,7 +277,10 @@ fn each_operation_asks_about_each_risk_of_each_role() {
         ("stop", Operation::Stop { quorum: Quorum::MayBeLost }),
         ("destroy", Operation::Destroy),
         ("member", Operation::Member(MemberChange::Add("n4"))),
-        ("restore", Operation::Restore { file, set_aside: true, is_drill: false, user_risks: &[] }),
+        (
+            "restore",
+            Operation::Restore { file, set_aside: true, is_drill: false, risks: &[], age_ms: None },
+        ),
         ("skip", Operation::Skip { unchecked: &[] }),
     ];
     for &(_, role) in Role::WORDS {
@@ -348,6 +354,9 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     volatile-storage node    ASKS     no       no       no       no       no       no       -        -        no       ASKS     no
     volatile-storage gateway ASKS     -        .        no       no       .        no       -        -        -        -        .
     volatile-storage monitor ASKS     -        .        no       no       .        no       -        -        -        -        .
+    wrong-clock node         -        -        -        -        -        -        -        -        -        -        ASKS     -
+    wrong-clock gateway      -        -        .        -        -        .        -        -        -        -        -        .
+    wrong-clock monitor      -        -        .        -        -        .        -        -        -        -        -        .
     ");
 }
 

@@ -13,6 +13,7 @@ mod read_rounds;
 pub mod replay_check;
 mod service;
 mod snapshots;
+pub mod wall_clock;
 
 use std::sync::Arc;
 
@@ -37,6 +38,7 @@ use self::read_rounds::ReadRounds;
 use self::replay_check::ReplayCheck;
 use self::service::Lag;
 pub use self::snapshots::{AcceptedTail, RestoredState};
+use self::wall_clock::WallClock;
 use crate::exchange::{ConsensusStatus, Event, Report, State, ToConsensus, ToData};
 use crate::log::order::{BatchName, ProcessId};
 use crate::{settings, wire};
@@ -140,6 +142,7 @@ pub struct Consensus {
     /// Outcomes of this node's configuration proposals, not yet collected by the caller.
     outcomes: Vec<(BatchId, ProposalOutcome)>,
     log_time: LogTimeTracker,
+    wall_clock: WallClock,
     data_limit: DataLimit,
     /// Compares recent state hashes across nodes to detect divergence.
     pub divergence: DivergenceCheck,
@@ -182,6 +185,7 @@ impl Consensus {
             is_stopping: false,
             outcomes: Vec::new(),
             log_time: LogTimeTracker::new(now),
+            wall_clock: WallClock::default(),
             data_limit: DataLimit::default(),
             divergence: DivergenceCheck::default(),
             replay: ReplayCheck::default(),

@@ -36,6 +36,7 @@ pub use self::metrics::record_thread_wake;
 use self::shutdown::NodeShutdown;
 use self::status_tracker::StatusTracker;
 use crate::client_tls::ClientTls;
+use crate::clock_sync::ClockSync;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::ADMIN_SOCKET;
 use crate::disk::identity::Identity;
@@ -87,6 +88,7 @@ pub struct ConsensusThread {
     shutdown: NodeShutdown,
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
+    pub clock_sync: ClockSync,
     pub stats: ClusterStats,
     faults: Faults,
 }
@@ -125,6 +127,7 @@ impl ConsensusThread {
             shutdown: NodeShutdown::default(),
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
+            clock_sync: ClockSync::default(),
             stats: ClusterStats::default(),
             faults: Faults::new(),
             consensus,
@@ -330,8 +333,8 @@ impl ConsensusThread {
             }
             event_logging::log(&note);
         }
-        if let Some(outage) = self.consensus.take_uncounted_outage() {
-            event_logging::log_uncounted_outage(outage);
+        if let Some(outage) = self.consensus.take_outage() {
+            event_logging::log_outage(outage);
         }
         self.follow_configuration(now);
         let state = self
@@ -348,6 +351,7 @@ impl ConsensusThread {
 
     fn publish(&mut self, now: Now) {
         self.log_settings_differences(now);
+        self.clock_sync.update(&mut self.consensus, now);
         self.consensus.ask_for_confirmation();
         self.send_states();
         if let Some(ballot) = self.consensus.replica.leader_ballot() {

@@ -1,6 +1,7 @@
 //! A node's data directory: its identity, its small metadata files and the journal writer. The
 //! journal (the write-ahead log) and the snapshots each have a subdirectory.
 
+pub(crate) mod clock_history;
 pub mod first_members;
 pub mod identity;
 pub(crate) mod last_error;

@@ -28,6 +28,7 @@ pub mod backup_job;
 
 // Components used by the threads.
 pub mod client_tls;
+pub mod clock_sync;
 pub mod disk;
 #[cfg_attr(not(test), warn(clippy::disallowed_types))]
 pub mod log;

@@ -13,6 +13,7 @@ use paxos::NodeId;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client_tls::ClientTls;
+use crate::clock_sync::ClockSync;
 use crate::consensus_thread::cluster_stats::ClusterStats;
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
@@ -174,7 +175,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let LoadedNode {
         journal,
         log,
-        engine,
+        mut engine,
         snapshots,
         uncovered_bytes,
         peer_disks,
@@ -226,6 +227,11 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         bail!(lockout::fence(&config.data_dir, &config.name, &reason));
     }
     last_error::remove(&config.data_dir);
+    let clock_sync = ClockSync::start(&config.data_dir, &mut engine.consensus)?;
+    if engine.data.store.next_deadline_ms().is_some() {
+        let wait = clock_sync.wait(&mut engine.consensus, &connections);
+        while_loading(wait, &mut admin, &latest_status).await;
+    }
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 
     let (peer, http) = (config.listen.peer, config.listen.http);
@@ -259,6 +265,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         membership,
     );
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
+    thread.clock_sync = clock_sync;
     thread.stats = ClusterStats::new(stored_changes, changes_file);
     data_thread::start(data_setup, control_requests, listener)?;
     stop_on_signals(admin_requests)?;

@@ -13,9 +13,9 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, blocks, chunks, delivery, dry_runs, forwarding, full_disks, long_requests, lossy_paths,
-    neighbors, order, reroutes, resuming, sessions, settings, shared_blocks, stalls, throttling,
-    time, tracking, upstreams, users, waiting,
+    self, blocks, chunks, cold_start, delivery, dry_runs, forwarding, full_disks, long_requests,
+    lossy_paths, neighbors, order, reroutes, resuming, sessions, settings, shared_blocks, stalls,
+    throttling, time, tracking, upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -40,6 +40,11 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         time::lock_keeps_its_ttl_if_a_paused_leader_is_deposed_and_reelected,
     PausedLeaderReportsNoClock: time::leader_does_not_report_the_time_of_its_pause,
     ObservedLogTimeOverridesWallClocks: time::lock_survives_a_clock_jump_during_an_election,
+    OutageNeedsSynchronizedClock:
+        cold_start::ttls_survive_wrong_clocks_that_were_never_synchronized,
+    UnsynchronizedClockIsIgnored: cold_start::unsynchronized_clocks_expire_no_key_after_a_boot,
+    LaggingWallTimeMeasuresNoOutage: cold_start::second_outage_does_not_count_the_first_one,
+    RestoreCountsBackupAge: cold_start::restore_counts_the_whole_age_of_any_backup,
     ApplyUsesLogTime: time::keys_expire_only_by_log_time,
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
     ReadWaitsForEarlierWrites: exactly_once::pipeline_sees_its_own_writes_and_gets_replies_in_order,

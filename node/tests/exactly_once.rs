@@ -4,7 +4,7 @@
 pub(crate) mod blocks;
 pub(crate) mod chunks;
 pub(crate) mod cluster;
-mod cold_start;
+pub(crate) mod cold_start;
 pub(crate) mod delivery;
 mod dispatch;
 pub(crate) mod dry_runs;

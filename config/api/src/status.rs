@@ -227,6 +227,9 @@ pub struct NodeStatus {
     pub chaos: Vec<String>,
     /// The node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
+    /// Whether the node ignores its wall clock, because that has not been synchronized since a boot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_clock_synchronization: bool,
     /// How old this status was when it was requested. The event loop publishes a new status several
     /// times a second, so a high value means that the loop is stuck.
     pub age_ms: u64,

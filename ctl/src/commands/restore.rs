@@ -9,11 +9,12 @@ use api::format::sanitize_text;
 use api::messages::{Command, Verb};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::discovery::facts::{AllFacts, survey_all};
+use deploy::discovery::preflight::find_wrong_clocks;
 use deploy::execute::run::Run;
 use deploy::manage::lost_members::{
     self, LostMember, PreviousCluster, ensure_backup_source_not_running, ensure_not_running,
 };
-use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Risk};
+use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Risk, wrong_clock_risk};
 use deploy::remote::fleet::Fleet;
 use deploy::remote::ssh::quote_path;
 use serde_json::json;
@@ -34,6 +35,8 @@ use crate::job::Context;
 /// replaces, so removed users and old passwords do not return. If the hosts no longer know the
 /// current users, the command lists the newest ones that it can find, and you decide: pass
 /// `--allow revoked-access` to restore them, or `--users none` to restore only the data.
+///
+/// The backup's age counts against every TTL, so keys that have expired since are not restored.
 ///
 /// The new cluster has a new identity, so nodes of the old cluster cannot join it. The command
 /// refuses to run if a host already holds data, unless you pass `--set-aside` to move that data to
@@ -193,8 +196,11 @@ impl Restore<'_> {
     /// Plans, confirms and executes the restore on all hosts, and suggests the next steps.
     pub async fn run(&self, context: &Context, fleet: &Fleet) -> Result<()> {
         let (inventory, lock) = (self.desired.inventory, &self.start.lock);
-        let prepared = users::prepare(self, context, fleet).await?;
-        let request = self.request(context, &prepared.file, &prepared.risks);
+        let mut prepared = users::prepare(self, context, fleet).await?;
+        for (host, offset_ms) in find_wrong_clocks(fleet).await? {
+            prepared.risks.push(wrong_clock_risk(&host, offset_ms));
+        }
+        let request = self.request(context, &prepared.file, &prepared.risks, prepared.age_ms);
         let change = PreparedRestore { restore: self, prepared: &prepared };
         let mut applied =
             apply(context, &request, fleet, lock, &self.command_line().to_string(), &change)
@@ -212,10 +218,11 @@ impl Restore<'_> {
         &'a self,
         context: &'a Context,
         file: &'a BackupFile,
-        user_risks: &'a [Risk],
+        risks: &'a [Risk],
+        age_ms: Option<u64>,
     ) -> Request<'a> {
         let (set_aside, is_drill) = (self.set_aside, matches!(self.source, Source::MayRun));
-        let operation = Operation::Restore { file, set_aside, is_drill, user_risks };
+        let operation = Operation::Restore { file, set_aside, is_drill, risks, age_ms };
         let hosts = self.desired.inventory.all_hosts().collect();
         apply::request(context, operation, *self.desired, hosts)
     }

@@ -40,6 +40,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         is_denied_by_cron: boot::has_cron() && !boot::may_have_crontab(site),
         is_data_copy_on_write: storage::is_copy_on_write(&site.data.path),
         deploy_disk: diagnosis::disk_space(&site.deploy.path),
+        is_clock_synchronized: config::time_sync::is_synchronized(),
         ..Probe::default()
     };
     let known_problems = diagnosis::find_problems(site);

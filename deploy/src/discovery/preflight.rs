@@ -90,6 +90,20 @@ async fn read_clock(member: &Member) -> Result<(i64, i64)> {
     Ok(((received - sent + 1) / 2, time_ms - (sent + received) / 2))
 }
 
+/// Returns the nodes whose clocks are far from this machine's, each with the number of milliseconds
+/// by which its clock is ahead.
+pub async fn find_wrong_clocks(fleet: &Fleet) -> Result<Vec<(String, i64)>> {
+    let readings =
+        fleet.all(hosts::Host::is_node, async |member| read_clock(&member).await).await?;
+    let mut wrong = Vec::new();
+    for (member, (error_ms, offset_ms)) in readings {
+        if offset_ms.abs() - error_ms >= evaluate::CLOCK_FAIL_MS {
+            wrong.push((member.host.name.to_string(), offset_ms));
+        }
+    }
+    Ok(wrong)
+}
+
 /// Checks all connected hosts, and returns the findings and each host's discovered state. The
 /// caller must report the unreachable hosts. With `allows_volatile`, a directory that does not
 /// survive a reboot is only a warning.

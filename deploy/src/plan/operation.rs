@@ -47,8 +47,10 @@ pub enum Operation<'a> {
         file: &'a BackupFile,
         set_aside: bool,
         is_drill: bool,
-        /// The risks of starting a cluster with the users in `file`.
-        user_risks: &'a [Risk],
+        /// The risks of starting a cluster with the users and expiry times in `file`.
+        risks: &'a [Risk],
+        /// The time since the last write in `file`. `None` if it is unknown, or there was no write.
+        age_ms: Option<u64>,
     },
     Skip {
         unchecked: &'a [String],
@@ -249,10 +251,11 @@ impl<'a> Request<'a> {
             Group::Service(host) => service::risks(self, host, &facts[&host.id], &plan.hosts[0]),
         };
         plan.risks.extend(further_risks);
-        if let Operation::Restore { user_risks, .. } = self.operation
+        if let Operation::Restore { risks, age_ms, .. } = self.operation
             && super::restore::copies_backup(&plan)
         {
-            plan.risks.extend(user_risks.iter().cloned());
+            plan.risks.extend(risks.iter().cloned());
+            plan.notes.extend(age_ms.map(super::restore::age_note));
         }
         Ok(plan)
     }

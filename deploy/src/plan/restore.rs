@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use api::messages::message;
+use api::format::duration;
+use api::messages::{Message, message};
 use api::start_error::Reason;
 use hosts::{Host, Inventory};
 
@@ -12,7 +13,7 @@ use super::installed::check_installed;
 use super::preconditions::{describe_unknown_files, is_prepared, move_data_away_hint};
 use super::replaced_data::{self, Source};
 use super::up::{Cluster, host_plan, up};
-use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
+use super::{Activation, DesiredState, Plan, Quorum, Risk, RiskKind, Step, lost_cluster, stop};
 use crate::artifacts::backup_file::BackupFile;
 use crate::discovery::differences::Values;
 use crate::discovery::facts::{self, AllFacts, Data, Facts, Identity};
@@ -102,6 +103,24 @@ pub fn restore(
 /// Returns false for a plan that only starts the remaining nodes of an interrupted restore.
 pub(super) fn copies_backup(plan: &Plan) -> bool {
     plan.hosts.iter().flat_map(|host| &host.steps).any(|step| matches!(step, Step::CopyBackup(_)))
+}
+
+pub(super) fn age_note(age_ms: u64) -> Message {
+    let age = duration(age_ms);
+    message!("the backup's last write was {age} ago. Keys that have expired since are not restored")
+}
+
+/// Returns the risk of restoring onto a host whose clock is `offset_ms` ahead of this machine's.
+pub fn wrong_clock_risk(host: &str, offset_ms: i64) -> Risk {
+    let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
+    let offset = duration(offset_ms.unsigned_abs());
+    RiskKind::WrongClock.risk(
+        format!(
+            "may expire the wrong keys, because the clock of {host} is {offset} {direction} this \
+             machine's"
+        ),
+        "correct the clock that is wrong, then run the command again",
+    )
 }
 
 /// Like `up`, but without the test backup. After a disaster, the backup storage may be down too.

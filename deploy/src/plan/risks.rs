@@ -36,6 +36,7 @@ pub enum RiskKind {
     UndoStop,
     UnmountedVolume,
     VolatileStorage,
+    WrongClock,
 }
 
 config::words!(RiskKind {
@@ -52,7 +53,8 @@ config::words!(RiskKind {
     UndoRollback = "undo-rollback",
     UndoStop = "undo-stop",
     UnmountedVolume = "unmounted-volume",
-    VolatileStorage = "volatile-storage"
+    VolatileStorage = "volatile-storage",
+    WrongClock = "wrong-clock"
 });
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

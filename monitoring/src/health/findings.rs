@@ -48,6 +48,7 @@ pub(super) fn check_node(status: &NodeStatus) -> impl Iterator<Item = Problem> {
         check_slow_sync,
         check_resignation,
         check_certificate,
+        check_clock,
     ];
     checks.into_iter().filter_map(|check| Some(check(status)?.about(&status.name)))
 }
@@ -339,6 +340,19 @@ fn check_certificate(status: &NodeStatus) -> Option<Problem> {
         _ => return None,
     };
     Some(Problem::new(severity, message!("the certificate of {name} {state}")).advise(message!(Verb::UpNoRestart.on(name), " replaces it without a restart. If the inventory uses your own certificate files, renew them first")))
+}
+
+/// Reports a node that ignores its wall clock.
+fn check_clock(status: &NodeStatus) -> Option<Problem> {
+    let name = &status.name;
+    status.awaits_clock_synchronization.then(|| {
+        let cause = message!(
+            "the clock of {name} has not been synchronized since its host booted. While that holds \
+             for a majority, keys with an absolute expiry time can expire late"
+        );
+        Problem::new(Severity::Warning, cause)
+            .advise(message!("check chrony or systemd-timesyncd on the host of {name}"))
+    })
 }
 
 /// Reports a previous leader that stepped down because it was slow.

@@ -106,6 +106,8 @@ pub struct Replica {
     catch_up: CatchUp,
     /// The leader that was last reported to the event loop, so that only changes are reported.
     reported_leader: Option<NodeId>,
+    /// A wall-clock reading that replaces this node's wall clock, and the moment that it refers to.
+    wall_clock_override: Option<Now>,
     /// The time that the event loop passed to the current call into the replica.
     now: Now,
     /// Collects the output of the current call into the replica. Empty between calls.
@@ -133,12 +135,18 @@ impl Replica {
     /// Runs `act`, the body of an entry point called by the event loop. For the duration of `act`,
     /// `self.now` and `self.output` hold the arguments `now` and `output`.
     fn call<T>(&mut self, now: Now, output: &mut Output, act: impl FnOnce(&mut Replica) -> T) -> T {
-        self.now = now;
+        self.now = Now { wall_ms: self.wall_ms(now), ..now };
         std::mem::swap(&mut self.output, output);
         self.detect_pause();
         let result = act(self);
         std::mem::swap(&mut self.output, output);
         result
+    }
+
+    fn wall_ms(&self, now: Now) -> u64 {
+        self.wall_clock_override.map_or(now.wall_ms, |reading| {
+            reading.wall_ms.saturating_add(now.mono_us.saturating_sub(reading.mono_us) / 1_000)
+        })
     }
 
     fn since_us(&self, at_us: u64) -> u64 {
@@ -291,6 +299,12 @@ impl Replica {
     /// pass this request on to the leader. See [`Replica::peers_that_want_reports`].
     pub fn set_wants_reports(&mut self, wants: bool) {
         self.election.health.wants_reports = wants;
+    }
+
+    /// With `Some`, this node ignores its wall clock. It reports this reading instead, advanced by
+    /// its monotonic clock.
+    pub fn override_wall_clock(&mut self, reading: Option<Now>) {
+        self.wall_clock_override = reading;
     }
 
     /// Sets whether this node's store lags far behind its log. Heartbeats report this to the other

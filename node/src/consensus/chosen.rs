@@ -102,6 +102,12 @@ impl ChosenLog {
         }
     }
 
+    /// Whether no leader has added an entry since the backup that this cluster was restored from.
+    /// A restore keeps the backup's time, but resets the ballot.
+    pub(super) fn ends_with_backup(&self) -> bool {
+        self.time.ms > 0 && self.order.ballot() == Ballot::ZERO
+    }
+
     pub(super) fn forget_applied(&mut self, first_unapplied: Slot) {
         while let Some(&(slot, bytes)) = self.unapplied.front()
             && slot < first_unapplied
@@ -253,6 +259,7 @@ impl Consensus {
         time.ms = head.stamp_ms.max(rule!(LogTimeIsMonotonic, time.ms));
         time.wall_offset_ms = head.wall_offset_ms;
         self.measure_time(now);
+        self.echo_wall_time(now);
         Some(ValidEntry { head, batches })
     }
 }

@@ -5,7 +5,7 @@ use paxos::{Ballot, Now};
 use rules::{required, rule};
 
 use super::Consensus;
-use crate::log::time::{LogClock, LogTimeSample, OUTAGE_MS_MAX, UncountedOutage};
+use crate::log::time::{Evidence, LogClock, LogTimeSample, OUTAGE_MS_MAX, Outage};
 
 /// If this process was paused for at least this long, a new leader may have been elected in the
 /// meantime.
@@ -57,7 +57,7 @@ impl LogTimeTracker {
 
     /// Returns when this node last heard from a leader, and a lower bound on the log time at that
     /// moment.
-    fn last_leader_contact(&self) -> Option<LogTimeSample> {
+    pub(super) fn last_leader_contact(&self) -> Option<LogTimeSample> {
         let measured = self.last_sample?;
         if self.leader_seen_us == 0 || self.leader_seen_us as i64 <= measured.mono_us {
             return Some(measured);
@@ -131,15 +131,22 @@ impl Consensus {
         let Now { mono_us, wall_ms } = self.log_time.quorum_clock;
         let quorum_ms = LogTimeSample::new(mono_us, wall_ms).ms(now.mono_us);
         let last_contact = self.log_time.last_leader_contact();
+        let evidence = match rule!(ObservedLogTimeOverridesWallClocks, last_contact) {
+            Some(sample) => Evidence::Observed(sample),
+            None if rule!(RestoreCountsBackupAge, self.log.ends_with_backup()) => Evidence::Restore,
+            None => Evidence::Clocks {
+                own_ms: now.wall_ms,
+                is_synchronized: self.wall_clock.can_measure_outage(),
+            },
+        };
         self.log_time.clock =
-            Some(LogClock::start(now.mono_us, self.log.time, quorum_ms, last_contact));
+            Some(LogClock::start(now.mono_us, self.log.time, quorum_ms, evidence));
         self.follow_wall_clocks(now);
     }
 
-    /// Returns a leaderless period that this leader excluded from log time because its length was
-    /// implausible. Each such outage is returned only once.
-    pub fn take_uncounted_outage(&mut self) -> Option<UncountedOutage> {
-        self.log_time.clock.as_mut()?.uncounted.take()
+    /// Returns the long leaderless period that preceded this leader. Each one is returned only once.
+    pub fn take_outage(&mut self) -> Option<Outage> {
+        self.log_time.clock.as_mut()?.outage.take()
     }
 
     /// Detects a pause of this process, during which another node may have become leader. On the
@@ -156,7 +163,7 @@ impl Consensus {
             let clock = clock.after_pause(awake_until_us, now.mono_us);
             self.log_time.clock = Some(clock);
             // Publish the log time to the other nodes, which would otherwise count the pause.
-            if self.report.next_deadline_ms.is_some() || clock.uncounted.is_some() {
+            if self.report.next_deadline_ms.is_some() || clock.outage.is_some() {
                 self.request_time_mark();
             }
         }
@@ -164,7 +171,7 @@ impl Consensus {
 
     /// Whether there is a live leader. If it is this node, it must also have caught up on the
     /// entries from earlier leaders.
-    fn has_active_leader(&self, now: Now) -> bool {
+    pub(super) fn has_active_leader(&self, now: Now) -> bool {
         let is_caught_up = self.replica.leading().is_none() || self.serves_as_leader();
         is_caught_up && self.replica.working_leader(now).is_some()
     }

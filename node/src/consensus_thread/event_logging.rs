@@ -1,8 +1,9 @@
 //! Logs the replica's events: important ones at `info` level, details at `debug`.
 
+use api::format::duration;
 use paxos::{Deposed, Note};
 
-use crate::log::time::{OUTAGE_MS_MAX, UncountedOutage};
+use crate::log::time::{OUTAGE_MS_MAX, Outage};
 
 pub(super) fn reason(deposed: Deposed) -> &'static str {
     match deposed {
@@ -47,21 +48,37 @@ pub(super) fn log(note: &Note) {
     }
 }
 
-pub(super) fn log_uncounted_outage(outage: UncountedOutage) {
-    const DAY_MS: u64 = 24 * 3_600_000;
-    let details = match outage {
-        UncountedOutage::TooLong { ms } => format!(
-            "according to the clocks, a leader was last active {} days ago, and the limit is {} \
-             days",
-            ms / DAY_MS,
-            OUTAGE_MS_MAX / DAY_MS
-        ),
-        UncountedOutage::Negative { ms } => {
-            format!("the clocks are {} s behind the timestamp of the latest log entry", ms / 1_000)
+pub(super) fn log_outage(outage: Outage) {
+    let counted = duration(outage.counted_ms());
+    let reason = match outage {
+        Outage::Counted { ms } => {
+            let length = duration(ms);
+            return tracing::warn!(
+                "the outage counts against TTLs: a leader was last known to be active {length} \
+                 ago, so every TTL is shortened by {counted}"
+            );
         }
+        Outage::Restored { .. } => {
+            return tracing::info!(
+                "the backup's age counts against TTLs: every TTL is shortened by {counted}"
+            );
+        }
+        Outage::TooLong { ms } => format!(
+            "according to the clocks, a leader was last active {} ago, and the limit is {}",
+            duration(ms),
+            duration(OUTAGE_MS_MAX)
+        ),
+        Outage::Negative { ms } => {
+            format!("the clocks are {} behind the timestamp of the latest log entry", duration(ms))
+        }
+        Outage::Unconfirmed { ms } => format!(
+            "this host's clock shows an outage of {}, but a majority of the clocks must agree and \
+             be synchronized, both before and after the outage",
+            duration(ms)
+        ),
     };
     tracing::warn!(
-        "the outage does not count against TTLs: {details}. Keys keep the TTL that they had before \
-         the outage. Check the clocks on all hosts"
+        "the outage does not count against TTLs: {reason}. Keys keep the TTL that they had before \
+         the outage. Check the clocks with `paxosctl check`"
     );
 }

@@ -135,6 +135,7 @@ impl ConsensusThread {
             file_differs: self.lease_setting_mismatches(),
             listens_elsewhere: self.listen_address_mismatches(),
             time_ms: now.wall_ms,
+            awaits_clock_synchronization: self.consensus.awaits_clock_synchronization(),
             // The HTTP thread fills in the remaining fields when it serves the status.
             ..NodeStatus::default()
         }

@@ -23,11 +23,11 @@
 //! moment ([`LogTimeSample`]). A node that has just started gets both from its peers. The wall
 //! clocks are used only if no node was running.
 //!
-//! In that case, a badly wrong wall clock is indistinguishable from a long outage. An outage of
-//! more than seven days therefore counts as zero ([`UncountedOutage`]), so keys live longer instead
-//! of expiring immediately.
+//! In that case, a wrong wall clock is indistinguishable from a long outage. The outage therefore
+//! counts only if the clocks are synchronized, and only up to seven days. Otherwise keys live longer
+//! instead of expiring early. A restored backup's age always counts, because an operator has seen it.
 
-use rules::rule;
+use rules::{required, rule};
 
 /// A moment at which a leader was active, and the log time at that moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,21 +39,89 @@ pub struct LogTimeSample {
 
 /// The longest time for which log time pauses while there is no leader. If the outage lasts longer,
 /// the next leader adds the remainder to the log time.
-const GAP_MS_MAX: u64 = 60_000;
+pub const GAP_MS_MAX: u64 = 60_000;
 
 /// The longest plausible period without a leader. A longer one does not advance the log time. This
 /// applies even if a running node measured the period, so that all candidates reach the same result
 /// and a later leader does not add time that an earlier one omitted.
 pub const OUTAGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
-/// An implausible period without a leader. It does not advance the log time.
+/// What a new leader knows about the period without a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UncountedOutage {
-    /// The outage is longer than [`OUTAGE_MS_MAX`].
-    TooLong { ms: u64 },
-    /// The wall clocks are this far behind the newest log entry, so the real duration is unknown.
-    Negative { ms: u64 },
+pub enum Evidence {
+    /// A running node saw when a leader was last active.
+    Observed(LogTimeSample),
+    /// No node was running, so only the wall clocks can tell. `own_ms` is the leader's own.
+    Clocks { own_ms: u64, is_synchronized: bool },
+    /// The log ends with a restored backup.
+    Restore,
 }
+
+/// A period without a leader that the operator should know about, and how it affects TTLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// It lasted `ms`, of which all but [`GAP_MS_MAX`] counts.
+    Counted { ms: u64 },
+    /// The age of a restored backup, which counts in full.
+    Restored { ms: u64 },
+    /// Not counted, because it is longer than [`OUTAGE_MS_MAX`].
+    TooLong { ms: u64 },
+    /// Not counted, because the wall clocks are this far behind the newest log entry.
+    Negative { ms: u64 },
+    /// Not counted, because too few synchronized clocks confirm the duration that the leader's shows.
+    Unconfirmed { ms: u64 },
+}
+
+impl Outage {
+    /// Returns `None` for a period that is too short to count.
+    fn of_length(ms: u64) -> Option<Outage> {
+        if ms > OUTAGE_MS_MAX {
+            return Some(Outage::TooLong { ms });
+        }
+        (ms > rule!(LogTimeStopsWithoutLeader, GAP_MS_MAX)).then_some(Outage::Counted { ms })
+    }
+
+    /// Compares the wall clocks with `last_ms`, the wall time of the newest log entry.
+    fn by_clocks(last_ms: u64, quorum_ms: u64, own_ms: u64, is_synchronized: bool) -> Option<Self> {
+        let early_ms = last_ms.saturating_sub(quorum_ms);
+        if early_ms > GAP_MS_MAX {
+            return Some(Outage::Negative { ms: early_ms });
+        }
+        // Only the leader's own clock is known to be synchronized, so it is the upper bound.
+        let is_confirmed = required!(OutageNeedsSynchronizedClock, is_synchronized);
+        let confirmed_ms = if is_confirmed { quorum_ms.min(own_ms) } else { last_ms };
+        let ms = own_ms.saturating_sub(last_ms);
+        Outage::of_length(confirmed_ms.saturating_sub(last_ms))
+            .or((ms > GAP_MS_MAX).then_some(Outage::Unconfirmed { ms }))
+    }
+
+    /// Returns how far the outage advances the log time.
+    pub fn counted_ms(self) -> u64 {
+        match self {
+            Outage::Counted { ms } => ms - rule!(LogTimeStopsWithoutLeader, GAP_MS_MAX),
+            Outage::Restored { ms } => ms,
+            Outage::TooLong { .. } | Outage::Negative { .. } | Outage::Unconfirmed { .. } => 0,
+        }
+    }
+}
+
+/// How the log's wall time last compared with a node's clock. The node keeps this across restarts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClockHistory {
+    /// The clock has never been synchronized while the node was serving.
+    #[default]
+    Unknown,
+    /// The synchronized clock agreed with the log's wall time.
+    Verified,
+    /// The clock was ignored, or it was synchronized and disagreed with the log's wall time.
+    Unverified,
+}
+
+config::words!(ClockHistory {
+    Unknown = "unknown",
+    Verified = "verified",
+    Unverified = "unverified"
+});
 
 impl LogTimeSample {
     pub fn new(mono_us: u64, log_ms: u64) -> LogTimeSample {
@@ -78,46 +146,38 @@ pub struct LogTime {
     pub wall_offset_ms: i64,
 }
 
+impl LogTime {
+    pub fn wall_ms(self) -> u64 {
+        self.ms.saturating_add_signed(self.wall_offset_ms)
+    }
+}
+
 /// The leader's clock. It supplies each entry's two timestamps and is used to check TTLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogClock {
     start: LogTimeSample,
     /// Wall time minus log time.
     pub wall_offset_ms: i64,
-    /// The leaderless period before this clock started, if it had an implausible length and has not
-    /// been reported yet.
-    pub uncounted: Option<UncountedOutage>,
+    /// The leaderless period before this clock started, if it has not been reported yet.
+    pub outage: Option<Outage>,
 }
 
 impl LogClock {
-    /// Starts a new leader's clock. `last` is the time of the newest log entry, `quorum_ms` is the
-    /// lower median of the quorum's wall clocks, and `leader_activity` is the last moment at which
-    /// a leader was known to be active.
-    pub fn start(
-        mono_us: u64,
-        last: LogTime,
-        quorum_ms: u64,
-        leader_activity: Option<LogTimeSample>,
-    ) -> Self {
-        let last_wall_ms = last.ms.saturating_add_signed(last.wall_offset_ms);
-        let (stopped_ms, gap_ms) = match rule!(ObservedLogTimeOverridesWallClocks, leader_activity)
-        {
-            Some(leader_activity) => {
-                (leader_activity.log_ms, leader_activity.ago_us(mono_us) / 1_000)
+    /// Starts a new leader's clock. `last` is the time of the newest log entry, and `quorum_ms` is
+    /// the lower median of the quorum's wall clocks.
+    pub fn start(mono_us: u64, last: LogTime, quorum_ms: u64, evidence: Evidence) -> Self {
+        let (stopped_ms, outage) = match evidence {
+            Evidence::Observed(sample) => {
+                (sample.log_ms, Outage::of_length(sample.ago_us(mono_us) / 1_000))
             }
-            None => (last.ms, quorum_ms.saturating_sub(last_wall_ms)),
+            Evidence::Clocks { own_ms, is_synchronized } => {
+                (last.ms, Outage::by_clocks(last.wall_ms(), quorum_ms, own_ms, is_synchronized))
+            }
+            Evidence::Restore => {
+                (last.ms, Some(Outage::Restored { ms: quorum_ms.saturating_sub(last.wall_ms()) }))
+            }
         };
-        let early_ms = last_wall_ms.saturating_sub(quorum_ms);
-        let uncounted = if gap_ms > OUTAGE_MS_MAX {
-            Some(UncountedOutage::TooLong { ms: gap_ms })
-        } else if leader_activity.is_none() && early_ms > GAP_MS_MAX {
-            Some(UncountedOutage::Negative { ms: early_ms })
-        } else {
-            None
-        };
-        let gap_ms = if uncounted.is_some() { 0 } else { gap_ms };
-        let counted_ms = gap_ms.saturating_sub(rule!(LogTimeStopsWithoutLeader, GAP_MS_MAX));
-        let resumed_ms = stopped_ms.saturating_add(counted_ms);
+        let resumed_ms = stopped_ms.saturating_add(outage.map_or(0, Outage::counted_ms));
         // In a new cluster, log time starts at the wall-clock time.
         let is_new_cluster = rule!(
             LogTimeIsMonotonic,
@@ -126,8 +186,10 @@ impl LogClock {
         );
         let log_ms = if is_new_cluster { quorum_ms } else { resumed_ms.max(last.ms) };
         let wall_offset_ms = (quorum_ms.wrapping_sub(log_ms) as i64).max(last.wall_offset_ms);
-        let uncounted = uncounted.filter(|_| !is_new_cluster);
-        LogClock { start: LogTimeSample::new(mono_us, log_ms), wall_offset_ms, uncounted }
+        // An outage that earlier leaders have already added to the log time is not news.
+        let is_news = |outage: &Outage| outage.counted_ms() == 0 || resumed_ms > last.ms;
+        let outage = outage.filter(|outage| !is_new_cluster && is_news(outage));
+        LogClock { start: LogTimeSample::new(mono_us, log_ms), wall_offset_ms, outage }
     }
 
     pub fn wall_ms(&self, mono_us: u64) -> u64 {
@@ -166,7 +228,7 @@ impl LogClock {
         let pause_start = LogTimeSample::new(paused_at_us, self.ms(paused_at_us));
         let last = LogTime { ms: pause_start.log_ms, wall_offset_ms: self.wall_offset_ms };
         let wall_ms = pause_start.ms(resumed_at_us).saturating_add_signed(self.wall_offset_ms);
-        LogClock::start(resumed_at_us, last, wall_ms, Some(pause_start))
+        LogClock::start(resumed_at_us, last, wall_ms, Evidence::Observed(pause_start))
     }
 }
 
@@ -179,6 +241,12 @@ mod tests {
         Some(LogTimeSample { mono_us: 0, log_ms: 100_000 });
     const LAST: LogTime = LogTime { ms: 100_000, wall_offset_ms: 0 };
 
+    /// Without `activity`, the leader relies on synchronized clocks that all show `quorum_ms`.
+    fn start(us: u64, last: LogTime, quorum_ms: u64, activity: Option<LogTimeSample>) -> LogClock {
+        let clocks = Evidence::Clocks { own_ms: quorum_ms, is_synchronized: true };
+        LogClock::start(us, last, quorum_ms, activity.map_or(clocks, Evidence::Observed))
+    }
+
     fn times(clock: &LogClock, mono_us: u64) -> (u64, u64) {
         (clock.ms(mono_us), clock.ms(mono_us).saturating_add_signed(clock.wall_offset_ms))
     }
@@ -188,7 +256,7 @@ mod tests {
         // With `LEADER_ACTIVITY`, this node measured the leaderless period. With `None`, it
         // estimates the period from the wall clocks. Both must yield the same log time.
         for leader_activity in [LEADER_ACTIVITY, None] {
-            let clock = LogClock::start(5 * SECOND_US, LAST, 105_000, leader_activity);
+            let clock = start(5 * SECOND_US, LAST, 105_000, leader_activity);
             assert_eq!(times(&clock, 5 * SECOND_US), (100_000, 105_000), "log time was paused");
             assert_eq!(times(&clock, 13 * SECOND_US), (108_000, 113_000), "normal speed");
             assert_eq!(times(&clock, 1_005 * SECOND_US), (1_100_000, 1_105_000), "no catching up");
@@ -198,7 +266,7 @@ mod tests {
     #[test]
     fn long_gap_counts_except_for_one_minute() {
         for leader_activity in [LEADER_ACTIVITY, None] {
-            let clock = LogClock::start(9_900 * SECOND_US, LAST, 10_000_000, leader_activity);
+            let clock = start(9_900 * SECOND_US, LAST, 10_000_000, leader_activity);
             assert_eq!(times(&clock, 9_900 * SECOND_US), (10_000_000 - 60_000, 10_000_000));
         }
     }
@@ -210,7 +278,7 @@ mod tests {
             let (from_us, wall_ms) = (gap * 50 * SECOND_US, 100_000 + gap * 50_000);
             // Each leader fails right after its election. No node measured the leaderless period,
             // so each new leader estimates it from the wall clocks. Log time must not advance.
-            let clock = LogClock::start(from_us, last, wall_ms, None);
+            let clock = start(from_us, last, wall_ms, None);
             assert_eq!(times(&clock, from_us), (100_000, wall_ms), "after gap {gap}");
             last = LogTime { ms: clock.ms(from_us), wall_offset_ms: clock.wall_offset_ms };
         }
@@ -219,10 +287,10 @@ mod tests {
     #[test]
     fn log_time_ignores_wall_clocks_if_the_gap_was_measured() {
         let year_ms = 365 * 24 * 3_600_000;
-        let clock = LogClock::start(SECOND_US, LAST, year_ms, LEADER_ACTIVITY);
+        let clock = start(SECOND_US, LAST, year_ms, LEADER_ACTIVITY);
         assert_eq!(times(&clock, SECOND_US), (100_000, year_ms), "a short gap");
         assert_eq!(times(&clock, 9 * SECOND_US), (108_000, year_ms + 8_000));
-        let clock = LogClock::start(90 * SECOND_US, LAST, year_ms, LEADER_ACTIVITY);
+        let clock = start(90 * SECOND_US, LAST, year_ms, LEADER_ACTIVITY);
         assert_eq!(clock.ms(90 * SECOND_US), 130_000, "the measured gap minus one minute");
     }
 
@@ -230,13 +298,13 @@ mod tests {
     fn log_time_ahead_of_wall_clocks_keeps_advancing() {
         let year_ms = 365 * 24 * 3_600_000;
         let last = LogTime { ms: year_ms, wall_offset_ms: 7_000 };
-        let clock = LogClock::start(0, last, 1_000, None);
+        let clock = start(0, last, 1_000, None);
         assert_eq!(times(&clock, 0), (year_ms, year_ms + 7_000));
         assert_eq!(times(&clock, 5 * SECOND_US), (year_ms + 5_000, year_ms + 12_000));
         // There was no leader for an hour. Log time pauses for one minute of that, so it must
         // advance by 59 minutes.
         let hour_us = 3_600 * SECOND_US;
-        let clock = LogClock::start(hour_us, last, 3_601_000, Some(LogTimeSample::new(0, year_ms)));
+        let clock = start(hour_us, last, 3_601_000, Some(LogTimeSample::new(0, year_ms)));
         assert_eq!(clock.ms(hour_us), year_ms + 3_540_000, "the gap minus one minute");
     }
 
@@ -245,13 +313,13 @@ mod tests {
     #[test]
     fn gap_may_start_before_this_machine_booted() {
         let leader_activity = LogTimeSample { mono_us: -3_600_000_000, log_ms: 100_000 };
-        let clock = LogClock::start(10 * SECOND_US, LAST, 0, Some(leader_activity));
+        let clock = start(10 * SECOND_US, LAST, 0, Some(leader_activity));
         assert_eq!(clock.ms(10 * SECOND_US), 100_000 + 3_610_000 - 60_000);
     }
 
     #[test]
     fn leader_pause_counts_as_leaderless_period() {
-        let clock = LogClock::start(0, LAST, 102_000, None);
+        let clock = start(0, LAST, 102_000, None);
         let clock = clock.after_pause(4 * SECOND_US, 14 * SECOND_US);
         assert_eq!(times(&clock, 14 * SECOND_US), (104_000, 116_000), "only wall time advanced");
         assert_eq!(times(&clock, 58 * SECOND_US), (148_000, 160_000));
@@ -266,40 +334,45 @@ mod tests {
     fn time_that_is_already_in_the_log_is_not_added_again() {
         let hour_us = 3_600 * SECOND_US;
         let last = LogTime { ms: 3_700_000, wall_offset_ms: 0 };
-        let clock = LogClock::start(hour_us, last, 365 * 24 * 3_600_000, LEADER_ACTIVITY);
-        assert_eq!(clock.ms(hour_us), 3_700_000);
+        let clock = start(hour_us, last, 365 * 24 * 3_600_000, LEADER_ACTIVITY);
+        assert_eq!((clock.ms(hour_us), clock.outage), (3_700_000, None));
     }
 
     #[test]
     fn first_leader_uses_quorum_wall_time() {
-        let clock = LogClock::start(0, LogTime::default(), 1_700_000_000_000, None);
+        let clock = start(0, LogTime::default(), 1_700_000_000_000, None);
         assert_eq!(times(&clock, 0), (1_700_000_000_000, 1_700_000_000_000));
-        assert_eq!(clock.uncounted, None, "a new cluster has had no outage");
+        assert_eq!(clock.outage, None, "a new cluster has had no outage");
     }
 
     #[test]
     fn outage_counts_up_to_seven_days_and_not_at_all_beyond() {
         let week_ms = 7 * 24 * 3_600_000;
         for leader_activity in [LEADER_ACTIVITY, None] {
-            let start = |gap_ms: u64| {
-                LogClock::start(gap_ms * 1_000, LAST, 100_000 + gap_ms, leader_activity)
-            };
-            let clock = start(week_ms);
+            let start_after =
+                |gap_ms: u64| start(gap_ms * 1_000, LAST, 100_000 + gap_ms, leader_activity);
+            let clock = start_after(week_ms);
             assert_eq!(times(&clock, week_ms * 1_000), (40_000 + week_ms, 100_000 + week_ms));
-            assert_eq!(clock.uncounted, None);
+            assert_eq!(clock.outage, Some(Outage::Counted { ms: week_ms }));
             let ms = week_ms + 1;
-            let clock = start(ms);
+            let clock = start_after(ms);
             assert_eq!(times(&clock, ms * 1_000), (100_000, 100_000 + ms));
-            assert_eq!(clock.uncounted, Some(UncountedOutage::TooLong { ms }));
+            assert_eq!(clock.outage, Some(Outage::TooLong { ms }));
         }
     }
 
     #[test]
+    fn synchronized_leader_counts_no_more_than_its_own_clock_shows() {
+        let evidence = Evidence::Clocks { own_ms: 400_000, is_synchronized: true };
+        let clock = LogClock::start(0, LAST, 90_000_000, evidence);
+        assert_eq!(clock.outage, Some(Outage::Counted { ms: 300_000 }));
+    }
+
+    #[test]
     fn clocks_behind_newest_entry_are_reported_only_if_outage_was_not_measured() {
-        let uncounted = |quorum_ms, leader_activity| {
-            LogClock::start(0, LAST, quorum_ms, leader_activity).uncounted
-        };
-        assert_eq!(uncounted(1_000, None), Some(UncountedOutage::Negative { ms: 99_000 }));
+        let uncounted =
+            |quorum_ms, leader_activity| start(0, LAST, quorum_ms, leader_activity).outage;
+        assert_eq!(uncounted(1_000, None), Some(Outage::Negative { ms: 99_000 }));
         assert_eq!(uncounted(1_000, LEADER_ACTIVITY), None, "the outage was measured");
         assert_eq!(uncounted(99_000, None), None, "small clock skew");
     }

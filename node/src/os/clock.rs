@@ -18,6 +18,16 @@ pub fn mono_us() -> u64 {
     micros(clock_gettime(ClockId::Boottime))
 }
 
+/// Whether the wall clock is synchronized. In debug builds, a test can name a file whose existence
+/// decides that instead.
+pub(crate) fn is_synchronized() -> bool {
+    #[cfg(debug_assertions)]
+    if let Some(path) = std::env::var_os("PAXOS_SYNCHRONIZED_IF") {
+        return std::path::Path::new(&path).exists();
+    }
+    config::time_sync::is_synchronized()
+}
+
 /// Returns this thread's CPU time.
 pub(crate) fn thread_cpu_us() -> u64 {
     micros(clock_gettime(ClockId::ThreadCPUTime))

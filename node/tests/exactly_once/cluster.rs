@@ -11,6 +11,7 @@ use node::disk::log_writer::DiskFullPolicy;
 use node::disk::log_writer::{SyncOutcome, SyncState};
 use node::engine::Engine;
 use node::log::order::ProcessId;
+use node::log::time::ClockHistory;
 use store::commands::ConnectionState;
 use store::resp::CommandBuf;
 
@@ -60,6 +61,12 @@ pub(crate) struct Cluster {
     behaviours: Vec<Behaviour>,
     /// Each node's wall clock skew, in milliseconds.
     wall_skew_ms: Vec<i64>,
+    /// Whether each node's wall clock is synchronized, which says nothing about its skew.
+    is_synchronized: Vec<bool>,
+    /// What each node has stored about its clock.
+    clock_histories: Vec<ClockHistory>,
+    /// The true wall time at which the monotonic clock was zero.
+    boot_ms: u64,
     mono_us: u64,
     starts: u64,
 }
@@ -145,6 +152,9 @@ impl Cluster {
             is_busy: false,
             behaviours,
             wall_skew_ms: wall_skew_ms.to_vec(),
+            is_synchronized: vec![true; wall_skew_ms.len()],
+            clock_histories: vec![ClockHistory::Unknown; wall_skew_ms.len()],
+            boot_ms: WALL_MS,
             mono_us: 1_000_000,
             starts: 0,
         };
@@ -167,7 +177,9 @@ impl Cluster {
         let configuration = loaded.configuration.clone();
         let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         let process = ProcessId { start: self.starts, nonce: self.starts };
-        Engine::new(replica, loaded, behaviour, process, output, now)
+        let mut node = Engine::new(replica, loaded, behaviour, process, output, now);
+        node.assess_clock(now, self.is_synchronized[index], self.clock_histories[index]);
+        node
     }
 
     fn connect_all(&mut self) {
@@ -190,7 +202,7 @@ impl Cluster {
     }
 
     pub(crate) fn now(&self, index: usize) -> Now {
-        let wall_ms = WALL_MS + self.mono_us / 1_000;
+        let wall_ms = self.boot_ms + self.mono_us / 1_000;
         Now {
             mono_us: self.mono_us,
             wall_ms: wall_ms.saturating_add_signed(self.wall_skew_ms[index]),
@@ -200,6 +212,25 @@ impl Cluster {
     /// Sets a node's wall clock skew, in milliseconds.
     pub(crate) fn set_wall_clock(&mut self, index: usize, skew_ms: i64) {
         self.wall_skew_ms[index] = skew_ms;
+    }
+
+    /// Reboots all hosts, so that no node can tell how long they were down. `clocks` holds each
+    /// wall clock's skew in milliseconds, and whether it is synchronized.
+    pub(crate) fn reboot_all(&mut self, down_ms: u64, clocks: &[(i64, bool)]) {
+        self.boot_ms += self.mono_us / 1_000 + down_ms;
+        self.mono_us = 1_000_000;
+        (self.wall_skew_ms, self.is_synchronized) = clocks.iter().copied().unzip();
+        for index in 0..self.nodes.len() {
+            let state = RestoredState::empty(configuration(self.nodes.len()));
+            self.nodes[index] = self.build_node(index, state);
+        }
+        self.connect_all();
+    }
+
+    /// Corrects a node's wall clock, as NTP does.
+    pub(crate) fn synchronize_clock(&mut self, index: usize) {
+        (self.wall_skew_ms[index], self.is_synchronized[index]) = (0, true);
+        self.nodes[index].on_clock_synchronized();
     }
 
     pub(crate) fn partition(&mut self, index: usize) {
@@ -313,6 +344,9 @@ impl Cluster {
             let can_accept = room.can_accept(disk, &node.replica, now);
             node.set_can_accept(can_accept, disk.is_full());
             node.tick(now);
+            if let Some(history) = node.update_clock_history(now) {
+                self.clock_histories[index] = history;
+            }
         }
         // Each round delivers the messages sent since the previous round. Each delivery can trigger
         // further messages, so one round is not enough.

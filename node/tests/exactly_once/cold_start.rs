@@ -1,10 +1,11 @@
 //! Tests of key expiry after all nodes were down. The wall clocks are then the only measure of how
 //! long the outage lasted, and they may be wrong.
 
-use node::log::time::UncountedOutage;
+use node::log::time::Outage;
 
 use super::HOUR_MS;
 use super::cluster::Cluster;
+use super::order::restore;
 
 const DAY_MS: i64 = 24 * HOUR_MS;
 const YEAR_MS: i64 = 365 * DAY_MS;
@@ -38,10 +39,10 @@ fn ask(cluster: &mut Cluster, requests: &str) -> String {
     cluster.ask(leader, client, requests)
 }
 
-fn uncounted(cluster: &mut Cluster) -> Option<UncountedOutage> {
+fn outage(cluster: &mut Cluster) -> Option<Outage> {
     let (leader, client) = cluster.client_of_leader();
     cluster.ask(leader, client, "INCR writes");
-    cluster.nodes[leader].consensus.take_uncounted_outage()
+    cluster.nodes[leader].consensus.take_outage()
 }
 
 /// Asserts that the TTLs set by [`with_keys`] have decreased by at most a minute.
@@ -70,11 +71,11 @@ fn assert_pxat_is_exact(cluster: &mut Cluster) {
 fn keys_survive_cold_starts_ten_years_behind_and_then_with_correct_clocks() {
     let mut cluster = with_keys();
     cold_start(&mut cluster, 0, [-10 * YEAR_MS; 3]);
-    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::Negative { .. })));
+    assert!(matches!(outage(&mut cluster), Some(Outage::Negative { .. })));
     assert_ttls_are_kept(&mut cluster);
     cold_start(&mut cluster, 0, [0; 3]);
-    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
-    assert_eq!(uncounted(&mut cluster), None, "the outage is reported only once");
+    assert!(matches!(outage(&mut cluster), Some(Outage::TooLong { .. })));
+    assert_eq!(outage(&mut cluster), None, "the outage is reported only once");
     assert_ttls_are_kept(&mut cluster);
     assert_pxat_is_exact(&mut cluster);
     cluster.assert_equal();
@@ -94,7 +95,7 @@ fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
         assert_ttls_are_kept(&mut cluster);
 
         cold_start(&mut cluster, DAY_MS, [0; 3]);
-        assert_eq!(uncounted(&mut cluster), None);
+        assert!(matches!(outage(&mut cluster), Some(Outage::Counted { .. })));
         assert_eq!(ask(&mut cluster, "EXISTS hour; EXISTS month h"), ":0 :2");
     }
 }
@@ -106,7 +107,7 @@ fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
 fn pxat_is_exact_immediately_after_a_restart_with_corrected_clocks() {
     let mut cluster = with_keys();
     cold_start(&mut cluster, 0, [YEAR_MS; 3]);
-    uncounted(&mut cluster);
+    outage(&mut cluster);
     cold_start(&mut cluster, 0, [0; 3]);
     for _ in 0..100 {
         if cluster.current_leader().is_none() {
@@ -148,8 +149,8 @@ fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
 }
 
 /// A month-long outage is too long to count toward relative TTLs, but absolute deadlines still
-/// pass. Restoring a month-old backup has the same effect. Log time must not jump either, because
-/// it also measures how long gateway sessions have been idle.
+/// pass. Log time must not jump either, because it also measures how long gateway sessions have
+/// been idle.
 #[test]
 fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
     let mut cluster = with_keys();
@@ -157,7 +158,7 @@ fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
     assert_eq!(ask(&mut cluster, &format!("SET at v PXAT {at_ms}; SET lock v PX 3000")), "+OK +OK");
     let log_ms = cluster.nodes[0].data.store.time_ms();
     cold_start(&mut cluster, 31 * DAY_MS, [0; 3]);
-    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
+    assert!(matches!(outage(&mut cluster), Some(Outage::TooLong { .. })));
     assert_ttls_are_kept(&mut cluster);
     assert_eq!(ask(&mut cluster, "EXISTS at; EXISTS lock"), ":0 :1");
     assert!(cluster.nodes[0].data.store.time_ms() < log_ms + 3_000);
@@ -189,9 +190,113 @@ fn keys_survive_a_suspend_that_seems_to_last_a_year() {
     let leader = cluster.leader();
     cluster.pause_all(YEAR_MS as u64);
     cluster.step();
-    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
+    assert!(matches!(outage(&mut cluster), Some(Outage::TooLong { .. })));
     assert_ttls_are_kept(&mut cluster);
     cluster.wait(1_200);
     cluster.make_leader((leader + 1) % 3);
     assert_ttls_are_kept(&mut cluster);
+}
+
+/// Like [`with_keys`], plus a key and a hash field with an absolute expiry time in an hour.
+fn with_absolute_deadlines() -> Cluster {
+    let mut cluster = with_keys();
+    let at_ms = cluster.now(0).wall_ms + HOUR_MS as u64;
+    let writes = format!("SET fixed v PXAT {at_ms}; HSET g f v; HPEXPIREAT g {at_ms} FIELDS 1 f");
+    assert_eq!(ask(&mut cluster, &writes), "+OK :1 *1 :1");
+    cluster.wait(200);
+    cluster
+}
+
+/// The hardware clocks are wrong by days, or keep local time. Each node leads once before NTP
+/// corrects the clocks, one after the other.
+#[test]
+pub(crate) fn unsynchronized_clocks_expire_no_key_after_a_boot() {
+    for skew_ms in [6 * DAY_MS, 2 * HOUR_MS, -8 * HOUR_MS] {
+        let wrong = (skew_ms, false);
+        for clocks in [[wrong; 3], [(0, true), wrong, wrong]] {
+            let mut cluster = with_absolute_deadlines();
+            cluster.reboot_all(5_000, &clocks);
+            for index in 0..3 {
+                cluster.make_leader(index);
+                assert_eq!(ask(&mut cluster, "EXISTS fixed g"), ":2", "{clocks:?}");
+                assert_ttls_are_kept(&mut cluster);
+            }
+            for index in 0..3 {
+                cluster.synchronize_clock(index);
+                cluster.wait(200);
+                assert_eq!(ask(&mut cluster, "EXISTS fixed g"), ":2", "{clocks:?}");
+            }
+            assert_pxat_is_exact(&mut cluster);
+            assert_ttls_are_kept(&mut cluster);
+        }
+    }
+}
+
+#[test]
+pub(crate) fn ttls_survive_wrong_clocks_that_were_never_synchronized() {
+    let mut cluster = Cluster::new(3);
+    cluster.reboot_all(0, &[(0, false); 3]);
+    assert_eq!(ask(&mut cluster, "SET lock v EX 3600"), "+OK");
+    cluster.wait(200);
+    cluster.reboot_all(5_000, &[(6 * DAY_MS, false); 3]);
+    assert!(matches!(outage(&mut cluster), Some(Outage::Unconfirmed { .. })));
+    assert_eq!(ask(&mut cluster, "EXISTS lock"), ":1");
+    assert_pxat_is_exact(&mut cluster);
+}
+
+#[test]
+fn outage_of_a_day_counts_if_the_clocks_are_synchronized_before_the_election() {
+    let mut cluster = with_absolute_deadlines();
+    cluster.reboot_all(DAY_MS as u64, &[(6 * DAY_MS, false); 3]);
+    for index in 0..3 {
+        assert!(cluster.nodes[index].needs_clock_for_outage(cluster.now(index)));
+        cluster.synchronize_clock(index);
+        assert!(!cluster.nodes[index].needs_clock_for_outage(cluster.now(index)));
+    }
+    let Some(Outage::Counted { ms }) = outage(&mut cluster) else { panic!("it must be reported") };
+    assert!(ms.abs_diff(DAY_MS as u64) < 5_000, "{ms}");
+    assert_eq!(ask(&mut cluster, "EXISTS hour fixed g; EXISTS month h"), ":0 :2");
+}
+
+#[test]
+fn late_synchronization_expires_absolute_deadlines_but_does_not_shorten_ttls() {
+    let mut cluster = with_absolute_deadlines();
+    cluster.reboot_all(DAY_MS as u64, &[(0, false); 3]);
+    assert!(matches!(outage(&mut cluster), Some(Outage::Unconfirmed { .. })));
+    (0..3).for_each(|index| cluster.synchronize_clock(index));
+    cluster.wait(200);
+    assert_eq!(ask(&mut cluster, "EXISTS fixed g"), ":0");
+    assert_ttls_are_kept(&mut cluster);
+}
+
+/// The power fails again while the log's wall time still lags by the first outage. That outage
+/// must not count against a lock that was acquired after it.
+#[test]
+pub(crate) fn second_outage_does_not_count_the_first_one() {
+    let mut cluster = with_keys();
+    cluster.reboot_all(DAY_MS as u64, &[(0, false); 3]);
+    assert_eq!(ask(&mut cluster, "SET lock v EX 3600"), "+OK");
+    cluster.wait(200);
+    cluster.reboot_all(5_000, &[(0, true); 3]);
+    assert_eq!(ask(&mut cluster, "EXISTS lock"), ":1");
+    cluster.wait(200);
+    assert_pxat_is_exact(&mut cluster);
+    cluster.reboot_all(DAY_MS as u64, &[(0, true); 3]);
+    assert_eq!(ask(&mut cluster, "EXISTS lock"), ":0", "later outages count again");
+}
+
+#[test]
+pub(crate) fn restore_counts_the_whole_age_of_any_backup() {
+    for age_ms in [30_000, 6 * DAY_MS, 8 * DAY_MS, YEAR_MS] {
+        let mut old = with_keys();
+        assert_eq!(ask(&mut old, "SET lock v PX 20000"), "+OK");
+        old.wait(200);
+        let mut new = Cluster::new(3);
+        new.reboot_all(age_ms as u64, &[(0, false); 3]);
+        restore(&mut old, &mut new);
+        assert!(matches!(outage(&mut new), Some(Outage::Restored { .. })));
+        assert_eq!(ask(&mut new, "EXISTS lock"), ":0", "after {age_ms} ms");
+        let left_s: i64 = ask(&mut new, "TTL month")[1..].parse().expect("a TTL");
+        assert!(left_s.abs_diff((MONTH_S - age_ms / 1_000).max(-2)) <= 3, "{age_ms}: {left_s}");
+    }
 }

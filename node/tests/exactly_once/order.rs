@@ -147,11 +147,20 @@ pub(crate) fn restored_cluster_can_write() {
     (0..3).for_each(|index| old.make_leader(index));
     let client = old.client(follower);
     assert_eq!(old.ask(follower, client, "INCR n"), ":1");
+    old.wait(200);
+    let mut new = Cluster::new(3);
+    restore(&mut old, &mut new);
+    new.leader();
+    let client = new.client(follower);
+    assert_eq!(new.ask(follower, client, "INCR n"), ":2");
+}
 
+/// Restarts the three nodes of `new`, which has not run yet, from a backup of `old`.
+pub(super) fn restore(old: &mut Cluster, new: &mut Cluster) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let source: Arc<dyn Disk> =
         Arc::new(RealDisk::open(dir.path()).expect("the directory can be opened"));
-    let below = backup::write(&mut old.nodes[follower], &source).expect("a snapshot");
+    let below = backup::write(&mut old.nodes[0], &source).expect("a snapshot");
     let written = dir.path().join(format!("snapshot-{:020}", below.0));
     std::fs::rename(written, dir.path().join("backup-1")).expect("rename");
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
@@ -163,12 +172,7 @@ pub(crate) fn restored_cluster_can_write() {
         &configuration(3),
     )
     .expect("install");
-
-    let mut new = Cluster::new(3);
     for index in 0..3 {
         new.restart_from(index, load_newest(&*disk).expect("readable").newest.expect("a snapshot"));
     }
-    new.leader();
-    let client = new.client(follower);
-    assert_eq!(new.ask(follower, client, "INCR n"), ":2");
 }

@@ -8,6 +8,7 @@ mod builds;
 mod cannot_serve;
 mod chaos;
 mod clients;
+mod cold_start;
 mod compatibility;
 mod corruption;
 mod dev_tools;

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use api::format::{pluralize, sanitize_text};
 use api::messages::Verb;
@@ -38,6 +39,8 @@ pub(super) struct Prepared {
     /// The file that the hosts receive.
     pub(super) file: BackupFile,
     pub(super) risks: Vec<Risk>,
+    /// The time since the backup's last write, by this machine's clock.
+    pub(super) age_ms: Option<u64>,
     /// The backup's users and the chosen ones, if the choice depends on the hosts.
     basis: Option<(UsersOnDisk, StoredUsers)>,
     /// Keeps `file` open if it is a copy. The copy has no name, so it disappears with this process.
@@ -88,13 +91,17 @@ pub(super) async fn prepare(
             (file, Some(copy))
         }
     };
+    let last_write = UNIX_EPOCH + Duration::from_millis(backup.time_ms);
+    let age_ms =
+        (backup.time_ms > 0).then(|| last_write.elapsed().unwrap_or_default().as_millis() as u64);
     // The users are wrong if the restore is going to be rejected, because running nodes are not read.
-    if restore.request(context, &file, &[]).draft(Group::Nodes, &survey_all(fleet).await?).is_ok() {
+    let request = restore.request(context, &file, &[], None);
+    if request.draft(Group::Nodes, &survey_all(fleet).await?).is_ok() {
         context.ui.say_lines(describe(&users, &backup.stored));
     }
     let risks = users.risks();
     let basis = (choice == Choice::Newest).then_some((backup, users.stored));
-    Ok(Prepared { file, risks, basis, _copy: copy })
+    Ok(Prepared { file, risks, age_ms, basis, _copy: copy })
 }
 
 impl Prepared {
@@ -139,7 +146,7 @@ async fn copy_releases(
         return Ok(());
     }
     // Change no host for a restore that will be rejected.
-    let request = restore.request(context, &restore.file, &[]);
+    let request = restore.request(context, &restore.file, &[], None);
     request.review(Group::Nodes, request.draft(Group::Nodes, facts)?, facts)?;
     if context.global.dry_run {
         context.ui.warn("a dry run does not copy the release that reads the users on the hosts");

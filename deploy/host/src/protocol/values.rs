@@ -423,6 +423,7 @@ pub struct Probe {
     /// True if the data directory's file system needs free space to overwrite a file.
     pub is_data_copy_on_write: bool,
     pub deploy_disk: Option<Disk>,
+    pub is_clock_synchronized: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ const DISK_FAIL_BYTES: u64 = 256 << 20;
 const DEPLOY_FAIL_BYTES: u64 = 32 << 20;
 const INODES_FAIL: u64 = 1_000;
 const CLOCK_WARN_MS: i64 = 500;
-const CLOCK_FAIL_MS: i64 = 30_000;
+pub(super) const CLOCK_FAIL_MS: i64 = 30_000;
 const NOFILE_WARN: u64 = 65_536;
 /// The node refuses to start if its open file limit is below this value (`LIMIT_MIN` in
 /// `node/src/os/descriptors.rs`).
@@ -61,7 +61,7 @@ pub(super) fn check_host(
         ("storage", check_storage(host, inspection, allows_volatile)),
         ("fsync", check_sync_latency(host, facts, probe)),
         ("nofile", vec![check_open_file_limit(host, facts, probe)]),
-        ("clock", vec![check_clock(inspection)]),
+        ("clock", vec![check_clock(host, inspection)]),
         ("logind", check_logind(host, facts, probe)),
         ("boot", vec![check_start_at_boot(host, facts, probe)]),
     ];
@@ -125,19 +125,22 @@ fn check_open_file_limit(host: &Host, facts: &Facts, probe: &Probe) -> CheckResu
     ))
 }
 
-/// Checks the host's clock offset, allowing for the measurement error.
-fn check_clock(inspection: &Inspection) -> CheckResult {
+/// Checks the host's clock offset, allowing for the measurement error, and a node's time
+/// synchronization.
+fn check_clock(host: &Host, inspection: &Inspection) -> CheckResult {
+    const REMEDY: &str = "install chrony or systemd-timesyncd to synchronize the clock";
     let (offset, error_ms) = (inspection.clock_offset_ms, inspection.clock_error_ms);
-    let remedy = ": install chrony or systemd-timesyncd to synchronize the clock";
-    let (result, remedy) = match offset.abs() - error_ms {
-        CLOCK_FAIL_MS.. => (Outcome::Fail, remedy),
-        CLOCK_WARN_MS.. => (Outcome::Warn, remedy),
-        _ => (Outcome::Pass, ""),
-    };
-    (
-        result,
-        message!("the clock differs from this machine's by {offset:+} ms (±{error_ms} ms){remedy}"),
-    )
+    let difference =
+        format!("the clock differs from this machine's by {offset:+} ms (±{error_ms} ms)");
+    match offset.abs() - error_ms {
+        CLOCK_FAIL_MS.. => fail(format!("{difference}: {REMEDY}")),
+        CLOCK_WARN_MS.. => warn(format!("{difference}: {REMEDY}")),
+        _ if host.is_node() && !inspection.probe.is_clock_synchronized => warn(format!(
+            "the clock is not synchronized, so keys can expire at the wrong time after a reboot: \
+             {REMEDY}"
+        )),
+        _ => pass(difference),
+    }
 }
 
 /// Warns if logind would kill the node or service when the user logs out. systemd services are not
@@ -436,8 +439,9 @@ mod tests {
         facts.data_disk = Some(Disk { free_bytes: 100 << 30, free_inodes: 1_000_000 });
         facts.supervisor.available_boot = Boot::Cron;
         let ports = vec![(6379, PortUse::Free), (7380, PortUse::Own)];
+        let (syncs_us, is_clock_synchronized) = (vec![100; SYNCS], true);
         let probe =
-            Probe { ports, nofile: 1 << 20, syncs_us: vec![100; SYNCS], ..Probe::default() };
+            Probe { ports, nofile: 1 << 20, syncs_us, is_clock_synchronized, ..Probe::default() };
         Inspection { facts, probe, clock_offset_ms: 0, clock_error_ms: 0 }
     }
 
@@ -461,6 +465,7 @@ mod tests {
     fn healthy_host_passes_and_each_problem_has_a_remedy() {
         use Outcome::{Fail, Warn};
         check(|_| (), &[]);
+        check(|it| it.probe.is_clock_synchronized = false, &[("clock", Warn, "chrony")]);
         check(|it| it.facts.arch = "aarch64".to_owned(), &[("arch", Fail, "make dist")]);
         let held = |name: &str| PortUse::Process { pid: 812, name: name.to_owned() };
         check(|it| it.probe.ports[0].1 = held("redis"), &[("ports", Fail, "redis (pid 812)")]);

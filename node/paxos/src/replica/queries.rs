@@ -107,7 +107,7 @@ impl Replica {
             let age_us = now.mono_us.saturating_sub(peer.received_us.unwrap_or(now.mono_us));
             (node, peer.heartbeat.wall_ms.saturating_add(age_us / 1_000))
         });
-        let all = others.chain([(self.settings.id, now.wall_ms)]);
+        let all = others.chain([(self.settings.id, self.wall_ms(now))]);
         let voters = all.filter(|(node, _)| self.configuration.is_voter(*node));
         let mut clocks: Vec<u64> = voters.map(|(_, wall_ms)| wall_ms).collect();
         clocks.sort_unstable();

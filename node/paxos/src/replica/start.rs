@@ -158,6 +158,7 @@ impl Replica {
                 holder: Holder::default(),
             },
             released: None,
+            wall_clock_override: None,
             read_index: ReadIndex::default(),
             follower_reads: FollowerReads::default(),
             journal: JournalState {

@@ -24,6 +24,7 @@ pub(super) enum Kind {
     Applying,
     LeaderChanges,
     RecentStarts,
+    Clock,
     Trace,
     AdminSocket,
 }
@@ -55,10 +56,11 @@ pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
             "applying" => Kind::Applying,
             "leader_changes" => Kind::LeaderChanges,
             "recent_starts" => Kind::RecentStarts,
+            "clock" => Kind::Clock,
             "trace/node..log" => Kind::Trace,
             "admin.sock" => Kind::AdminSocket,
             // These names exist only while the node is writing the file.
-            "journal/filling-" | "snapshots/snapshot-.part" => continue,
+            "journal/filling-" | "snapshots/snapshot-.part" | "clock.part" => continue,
             _ => {
                 panic!("the file `{name}` is new: give it a kind, and a row in corruption/table.rs")
             }

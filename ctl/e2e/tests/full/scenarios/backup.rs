@@ -172,7 +172,8 @@ fn data_is_restored_after_a_wipe_and_after_the_loss_of_a_majority() {
     let output = CommandOutput::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
     output.expect(2).prints(&format!("needs store version {}", e2e::binaries::store_version()));
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
-    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).prints("app (1 password)");
+    let unconfirmed = site.ctl(inventory, &["restore", "one.paxos"]).expect(2);
+    unconfirmed.prints("app (1 password)").prints("the backup's last write was");
     let restore = ["restore", "one.paxos", "--yes", "--allow=revoked-access"];
     let output = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
