@@ -151,7 +151,7 @@ impl Verb {
 
     #[rustfmt::skip]
     pub fn job(self, context: &Context) -> Job<'_> {
-        use CtrlC::{AfterStep, Immediate, Cooperative};
+        use CtrlC::{AfterStep, Immediate, Cooperative, Server};
         use DryRun::{Supported, Unsupported};
         match self {
             Verb::SetUp(verb) => match verb {
@@ -170,7 +170,7 @@ impl Verb {
             },
             Verb::Run(verb) => match verb {
                 Run::Here(args) =>        Job::new(Unsupported, Cooperative, run::run(args, context)),
-                Run::Gateway(args) =>     Job::new(Unsupported, Cooperative, gateway::run(args, context)),
+                Run::Gateway(args) =>     Job::new(Unsupported, Server, gateway::run(args, context)),
                 Run::Start(args) =>       Job::new(Supported, AfterStep, start::run(start::Action::Start, args, context)),
                 Run::Stop(args) =>        Job::new(Supported, AfterStep, stop::run(args, context)),
                 Run::Restart(args) =>     Job::new(Supported, AfterStep, start::restart(args, context)),

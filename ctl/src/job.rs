@@ -41,6 +41,8 @@ pub enum CtrlC {
     Cooperative,
     /// The command finishes its current step, which can take a while.
     AfterStep,
+    /// Like `Cooperative`, but the command handles SIGTERM itself.
+    Server,
 }
 
 impl<'a> Job<'a> {
@@ -97,8 +99,8 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
     // A dry run changes nothing, so it can be interrupted immediately instead of after the current
     // step.
     let stops_after_step = ctrl_c == CtrlC::AfterStep && !global.dry_run;
-    let is_cooperative = stops_after_step || ctrl_c == CtrlC::Cooperative;
-    ui::watch_ctrl_c(interrupt.clone(), ui.clone(), stops_after_step);
+    let is_cooperative = stops_after_step || matches!(ctrl_c, CtrlC::Cooperative | CtrlC::Server);
+    ui::watch_ctrl_c(interrupt.clone(), ui.clone(), stops_after_step, ctrl_c != CtrlC::Server);
     tokio::select! {
         outcome = &mut work => return outcome,
         () = interrupt.requested(), if !is_cooperative => {

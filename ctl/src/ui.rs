@@ -410,11 +410,11 @@ impl Interrupt {
     }
 }
 
-/// Handles Ctrl-C and SIGTERM. The first signal asks the command to stop, and the second exits the
-/// process. During a prompt, the first signal exits immediately.
-pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool) {
+/// Handles Ctrl-C, and SIGTERM too if `with_sigterm` is true. The first signal asks the command to
+/// stop, and the second exits the process. During a prompt, the first signal exits immediately.
+pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool, with_sigterm: bool) {
     tokio::spawn(async move {
-        wait_for_signal().await;
+        wait_for_signal(with_sigterm).await;
         if ui.is_prompting.load(Ordering::Relaxed) {
             let _ = writeln!(io::stderr());
             error::exit(Kind::Interrupted);
@@ -423,20 +423,20 @@ pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool) {
             ui.say("stopping after the current step; press Ctrl-C again to stop immediately");
         }
         interrupt.request();
-        wait_for_signal().await;
+        wait_for_signal(with_sigterm).await;
         ui.finish_progress();
         error::exit(Kind::Interrupted);
     });
 }
 
-async fn wait_for_signal() {
+async fn wait_for_signal(with_sigterm: bool) {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt()).expect("a SIGINT handler can be installed");
     let mut terminate =
         signal(SignalKind::terminate()).expect("a SIGTERM handler can be installed");
     tokio::select! {
         _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+        _ = terminate.recv(), if with_sigterm => {}
     }
 }
 

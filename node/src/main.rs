@@ -55,6 +55,10 @@ enum Action {
     /// Print, as JSON, why the node cannot start or why its last process failed. Prints `null` if
     /// no problem is known.
     Diagnose,
+    /// Wait until a gateway has had no client for 2 s, but at most 100 s. Its host runs this at
+    /// shutdown, before it stops the gateway.
+    #[command(name = api::shutdown::WAIT_COMMAND)]
+    AwaitIdle,
     /// Send a request to the running node. Exits with code 3 if the node rejects the request and a
     /// retry would not help.
     #[command(after_help = api::admin::USAGE)]
@@ -192,6 +196,7 @@ fn run_service(runner: &Runner, verb: Option<Action>, is_check_only: bool) -> Re
         }
         Some(Action::Format) => runner.format()?,
         Some(Action::Identity) => print_line(runner.identity()?),
+        Some(Action::AwaitIdle) => runner.await_idle()?,
         Some(Action::Get { page }) if page == "/status" => print_line(&runner.status()?),
         Some(Action::Admin { verb, args }) => match Request::parse(&[vec![verb], args].concat()) {
             Ok(Request::Reload { file: None }) => runner.await_reload()?,
@@ -238,6 +243,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
             check_small_files(&config, &path, &identity)?;
             print_line(&serde_json::to_string(&identity.public())?);
         }
+        Some(Action::AwaitIdle) => bail!("this command requires the settings of a gateway"),
         Some(Action::Diagnose) => {
             print_line(&serde_json::to_string(&diagnosis::diagnose(&config, &path))?)
         }

@@ -8,6 +8,7 @@
 //! - [`crash`]: the report about a request that crashes a node.
 //! - [`start_error`]: why a node cannot start. [`node_texts`]: the same for release 0.3 nodes.
 //! - [`service`]: the settings and status of a gateway or monitor.
+//! - [`shutdown`]: how long a gateway keeps serving when its machine shuts down.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
 //! - [`silence`]: alerts that are not sent. [`custom_files`]: the operator's additions to a monitor.
 //! - [`format`](mod@format): formats values for display, and sanitizes strings from hosts.
@@ -25,6 +26,7 @@ pub mod messages;
 pub mod node_texts;
 pub mod receivers;
 pub mod service;
+pub mod shutdown;
 pub mod silence;
 pub mod start_error;
 pub mod status;

@@ -15,6 +15,7 @@ use crate::alertmanager::Alertmanager;
 use crate::custom_files::CustomFilesStatus;
 use crate::format::{duration, parse_sanitized, pluralize, sanitize_word, summarize_names};
 use crate::receivers::Receivers;
+use crate::shutdown::ShutdownRisk;
 use crate::silence::Silence;
 
 /// The name of the Prometheus component, which is a monitor's only required component.
@@ -176,6 +177,9 @@ pub struct Status {
     /// The addresses that a gateway avoids because of packet loss.
     pub lossy_nodes: Vec<String>,
     pub client_count: usize,
+    /// Number of connections that this gateway process has accepted. Release 0.4 reports none.
+    pub accepted_count: u64,
+    pub shutdown_risk: Option<ShutdownRisk>,
     /// True if a second process of this gateway can bind the same ports while this one is running.
     pub can_share_ports: bool,
     pub siblings: Vec<Sibling>,

@@ -3,18 +3,19 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use api::shutdown::{Activity, ClientWait, POLL_INTERVAL, WAIT_MAX};
 use config::validate;
 use deploy::artifacts::certificates::Trust;
-use gateway::{Misconfiguration, Options, StartError};
+use gateway::{Health, Misconfiguration, Options, StartError};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui;
 
 const NODE_PORT: u16 = 6379;
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Run a proxy that hides failovers from Redis clients.
@@ -23,8 +24,11 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// server. When a node fails or is upgraded, clients see only a short pause, and no command is lost
 /// or executed twice.
 ///
-/// The gateway needs no inventory, disk or password. If the cluster is down, it waits. On Ctrl-C or
-/// SIGTERM, it replies to the commands that it has already received and exits within five seconds.
+/// The gateway needs no inventory, disk or password. If the cluster is down, it waits.
+///
+/// On Ctrl-C, it replies to the commands that it has already received and exits within five seconds.
+/// On SIGTERM or SIGHUP, it first keeps serving until it has had no client for 2 s, but at most
+/// 100 s, so that it outlives your application when the machine shuts down.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Seed nodes, as HOST or HOST:PORT (the default port is 6379). The gateway discovers the other
@@ -97,16 +101,46 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         memory_bytes_max: memory,
         ..Options::new(seeds, listen)
     };
+    let mut shutdown = std::pin::pin!(shutdown_signal());
+    let mut wait: Option<ClientWait> = None;
     let running = gateway::start(options).map_err(explain_start_error)?;
     let mut memory_timer = tokio::time::interval(TRIM_INTERVAL);
     while !running.has_exited() {
         tokio::select! {
             () = context.interrupt.requested() => break,
+            () = &mut shutdown, if wait.is_none() => {
+                let seconds = WAIT_MAX.as_secs();
+                tracing::info!("waiting up to {seconds} s for the clients to disconnect; SIGINT stops the gateway now");
+                wait = Some(ClientWait::new(Instant::now()));
+            }
             _ = memory_timer.tick() => return_free_memory(),
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
+        if let Some(wait) = &mut wait {
+            let Health { client_count, accepted_count, .. } = running.health();
+            if wait.is_over(Instant::now(), Activity { client_count, accepted_count }) {
+                break;
+            }
+        }
     }
     running.stop().map_err(explain_misconfiguration)
+}
+
+/// Installs the signal handlers, and returns a future that completes on SIGTERM or SIGHUP.
+///
+/// Further signals have no effect, because one shutdown can send several: systemd sends both to a
+/// login session, and a wrapper such as `sudo` forwards its own copy.
+fn shutdown_signal() -> impl Future<Output = ()> {
+    // SAFETY: this installs no handler.
+    let is_nohup = unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) } == libc::SIG_IGN;
+    let [mut terminate, mut hangup] = [SignalKind::terminate(), SignalKind::hangup()]
+        .map(|kind| signal(kind).expect("a signal handler can be installed"));
+    async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = hangup.recv(), if !is_nohup => {}
+        }
+    }
 }
 
 /// Converts a gateway startup failure into an error whose hint names the option to change.

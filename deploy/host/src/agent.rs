@@ -5,6 +5,8 @@
 //! - On SIGTERM or SIGHUP, the agent restarts the node but does not exit, because cron would not
 //!   start a new agent. A `Stop` request stops both the node and the agent, and so does SIGINT,
 //!   which systemd uses to stop the unit.
+//! - A gateway keeps serving after SIGTERM or SIGHUP until its clients have disconnected, because
+//!   the host may be shutting down. A systemd unit waits in the same way before it sends SIGINT.
 //! - An *unconfirmed deployment* runs only once. Unless it is confirmed, it is rolled back when its
 //!   process exits or its deadline passes. Killing `paxosctl` therefore never leaves a node down or
 //!   a bad release in place.
@@ -15,16 +17,16 @@
 
 mod backup_job;
 mod children;
+mod shutdown;
 pub(crate) mod socket;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, Signal};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
@@ -33,11 +35,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::account::current_uid;
 use crate::failure::{Context, fail};
 use crate::files::{Dir, last_lines};
-use crate::protocol::{Boot, Deployment, FailedDeployment, Failure, Output};
+use crate::protocol::{Boot, Deployment, FailedDeployment, Failure};
 use crate::state::{Installation, State, data_dir_in, is_gateway_settings, last_data_dir};
-use crate::{layout, process, volume};
+use crate::{layout, volume};
 use backup_job::BackupJobs;
-use children::{Node, OldProcesses};
+use children::{Node, OldProcesses, exit_of, node_command, spawn_supervised};
+use shutdown::{DeferredSignal, is_shutting_down, take_when_due};
 use socket::{AgentRequest, Report, TimedDeployment};
 
 /// Exit codes after which a restart does not help: the node is not formatted, was removed, has
@@ -73,6 +76,7 @@ struct Agent {
     failed: Option<FailedDeployment>,
     restart_delay: Duration,
     waits_for_disk_since: Option<Instant>,
+    deferred_signal: Option<DeferredSignal>,
     /// If set, the agent exits with this code as soon as no node is running.
     exit_code: Option<u8>,
 }
@@ -107,6 +111,7 @@ pub fn run(deploy_dir: &Path, is_unconfirmed: bool) -> Result<u8, Failure> {
         failed: None,
         restart_delay: RESTART_DELAY_MIN,
         waits_for_disk_since: None,
+        deferred_signal: None,
         exit_code: None,
     };
     // Use a single thread, because the parent-death signal fires when the thread that spawned the
@@ -141,6 +146,7 @@ impl Agent {
                 _ = child_exited.recv() => {}
                 _ = terminate.recv() => self.on_signal("SIGTERM"),
                 _ = hangup.recv() => self.on_signal("SIGHUP"),
+                name = take_when_due(&mut self.deferred_signal) => self.restart_or_stop(name),
                 _ = interrupt.recv() => self.stop(),
                 accepted = listener.accept() => {
                     // A broken connection affects only its client.
@@ -289,10 +295,8 @@ impl Agent {
 
     /// Starts the node with a fresh output file. The kernel kills the node when the agent exits.
     fn spawn(&self, deployment: &Deployment) -> io::Result<tokio::process::Child> {
-        let binary = self.deploy.join(&layout::release(&deployment.release));
-        let mut command = tokio::process::Command::new(binary);
-        command.arg("--config").arg(self.deploy.join(&layout::settings(&deployment.settings)));
-        command.stdin(Stdio::null());
+        let mut command = node_command(&self.deploy, deployment);
+        command.env(api::shutdown::AGENT_WAITS_VARIABLE, "1");
         // Do not rotate the output file while old gateway processes are still writing to it.
         if let Some(data) = &self.data
             && self.old_processes.is_empty()
@@ -303,26 +307,7 @@ impl Agent {
             command.stdout(output.try_clone()?).stderr(output);
         }
         let nofile = Installation::read(&self.deploy, deployment).and_then(|it| it.setup.nofile);
-        let agent_pid = rustix::process::getpid();
-        let prepare = move || {
-            rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            // The agent may have exited before the parent-death signal was set.
-            if rustix::process::getppid() != Some(agent_pid) {
-                return Err(ErrorKind::Interrupted.into());
-            }
-            if nofile.is_some() {
-                // Ignore errors: if `nofile` is higher than allowed, the node keeps its account's
-                // open-file limit.
-                let _ = rustix::process::setrlimit(
-                    Resource::Nofile,
-                    Rlimit { current: nofile, maximum: nofile },
-                );
-            }
-            Ok(())
-        };
-        // SAFETY: `prepare` only makes system calls, and allocates no memory.
-        unsafe { command.pre_exec(prepare) };
-        command.spawn()
+        spawn_supervised(command, nofile)
     }
 
     /// Opens the node's output file. Returns `None`, and creates nothing, if the data directory has
@@ -407,9 +392,24 @@ impl Agent {
         }
     }
 
-    /// Handles SIGTERM or SIGHUP by stopping the node gracefully. The node is then restarted,
-    /// unless the host is shutting down.
-    fn on_signal(&mut self, name: &str) {
+    /// Handles SIGTERM or SIGHUP. For a gateway, defers the signal until it is idle.
+    fn on_signal(&mut self, name: &'static str) {
+        if self.deferred_signal.is_some() {
+            return;
+        }
+        let gateway =
+            self.node.iter().chain(self.old_processes.all()).find(|it| it.may_serve_clients());
+        self.deferred_signal =
+            gateway.and_then(|it| DeferredSignal::new(name, &self.deploy, &it.deployment).ok());
+        match self.deferred_signal {
+            Some(_) => self.log(&format!("received {name}; waiting for the clients to disconnect")),
+            None => self.restart_or_stop(name),
+        }
+    }
+
+    /// Stops the node gracefully because of the signal `name`. The node is then restarted, unless
+    /// the host is shutting down.
+    fn restart_or_stop(&mut self, name: &str) {
         self.roll_back(&format!("the agent received {name}"), Node::terminate);
         self.stop_children();
         // If the agent runs as a systemd unit, there is no need to check for a shutdown: systemd
@@ -431,6 +431,7 @@ impl Agent {
 
     /// Asks all child processes to exit.
     fn stop_children(&mut self) {
+        self.deferred_signal = None;
         self.old_processes.terminate_all();
         if let Some(node) = &mut self.node {
             node.terminate();
@@ -440,7 +441,7 @@ impl Agent {
     /// Returns whether the running process is a gateway. Only then may a second process start
     /// alongside it, because two nodes must never share a data directory.
     fn runs_gateway(&self) -> bool {
-        self.node.as_ref().is_some_and(|node| node.is_gateway && node.kill_at.is_none())
+        self.node.as_ref().is_some_and(Node::may_serve_clients)
     }
 
     /// Handles one request from root or the agent's own account, and responds with the agent's
@@ -525,23 +526,5 @@ impl Agent {
             failed: self.failed.clone(),
             waits_for: awaited_dir.map(|data| data.path.display().to_string()),
         }
-    }
-}
-
-/// Returns whether systemd is shutting down the host. Only systemd needs this check: it would wait
-/// a long time for an agent that does not exit, whereas other init systems soon kill all processes.
-fn is_shutting_down() -> bool {
-    // During a shutdown, systemd may not respond at all, so treat a timeout as a shutdown too.
-    let is_up = |reply: Output| ["starting", "running", "degraded"].contains(&reply.stdout.trim());
-    let mut systemctl = process::command("systemctl");
-    systemctl.arg("is-system-running");
-    process::has_systemd() && !process::run(&mut systemctl, "", REQUEST_TIMEOUT).is_ok_and(is_up)
-}
-
-/// Waits for the node to exit. Never completes if no node is running.
-async fn exit_of(node: &mut Option<Node>) -> io::Result<ExitStatus> {
-    match node {
-        Some(node) => node.child.wait().await,
-        None => std::future::pending().await,
     }
 }

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use api::shutdown::{WAIT_COMMAND, WAIT_MAX};
+
 use crate::agent::FINAL_EXITS;
 use crate::failure::{Context, Result};
 use crate::files::{Dir, Readers, read_system_file};
@@ -11,11 +13,14 @@ use crate::layout;
 use crate::process;
 use crate::protocol::{Boot, NODE_ACCOUNT, STOP_TIMEOUT, Setup};
 use crate::site::Site;
-use crate::state::Installation;
+use crate::state::{Installation, State, is_gateway_settings};
 
 const SYSTEM_UNIT: &str = include_str!("paxos-node.service");
 /// The subset of [`SYSTEM_UNIT`] that `systemd --user` supports.
 const USER_UNIT: &str = include_str!("paxos-node.user.service");
+/// The drop-in that makes a gateway's unit wait for its clients before it stops the agent.
+const SHUTDOWN_DROP_IN: &str = include_str!("gateway-shutdown.conf");
+const SHUTDOWN_DROP_IN_NAME: &str = "shutdown.conf";
 /// The directories that `ProtectHome` hides.
 const HOME_DIRS: &[&str] = &["/home", "/root", "/run/user"];
 /// The directories that `PrivateTmp` hides.
@@ -122,6 +127,41 @@ pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Re
     }
 }
 
+/// Makes the installed unit of a gateway wait for its clients when it is stopped. Does nothing for
+/// other roles, or without systemd.
+///
+/// This is a drop-in because a running gateway keeps its agent and its unit through upgrades. It
+/// works with the agent of release 0.4 too. After a rollback to that release, the command fails, and
+/// systemd ignores the failure.
+pub(crate) fn add_shutdown_wait(site: &Site) -> Result<()> {
+    let State {
+        current: Some(current),
+        installation: Some(installed),
+        boot: boot @ (Boot::System | Boot::User),
+        ..
+    } = State::read(&site.deploy)?
+    else {
+        return Ok(());
+    };
+    let settings = site.deploy.read(&layout::settings(&current.settings))?;
+    if !settings.as_deref().is_some_and(is_gateway_settings) {
+        return Ok(());
+    }
+    let agent = site.deploy.path.join(layout::BINARY);
+    let text = SHUTDOWN_DROP_IN
+        .replace("{{wait_command}}", &format!("{} node {WAIT_COMMAND}", agent.display()))
+        .replace("{{stop_seconds}}", &(WAIT_MAX.as_secs() + 5).to_string());
+    let drop_ins = drop_ins_dir(site, boot, &installed.setup.unit);
+    if drop_ins.read(SHUTDOWN_DROP_IN_NAME)?.as_ref() == Some(&text) {
+        return Ok(());
+    }
+    drop_ins.create("", 0o755)?;
+    drop_ins.write(SHUTDOWN_DROP_IN_NAME, Readers::All, &text)?;
+    // Without the file, the next call retries the reload.
+    let remove = |_: &_| _ = drop_ins.remove(SHUTDOWN_DROP_IN_NAME);
+    systemctl(site, boot, &["daemon-reload"]).map(drop).inspect_err(remove)
+}
+
 /// Removes every unit and crontab line that starts this agent, except `kept`. Searches for them
 /// instead of relying on `state.json`, which may be lost. A running agent is not affected.
 pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
@@ -135,6 +175,10 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
             // once the unit file is gone.
             let _ = systemctl(site, boot, &["disable", &name]);
             units_dir(site, boot).remove(&name)?;
+            let drop_ins = drop_ins_dir(site, boot, &name);
+            drop_ins.remove(SHUTDOWN_DROP_IN_NAME)?;
+            // The directory stays if an administrator has added files to it.
+            let _ = std::fs::remove_dir(&drop_ins.path);
             let _ = systemctl(site, boot, &["daemon-reload"]);
         }
     }
@@ -248,6 +292,10 @@ fn units_dir(site: &Site, boot: Boot) -> Dir {
         Boot::User => Dir::at(&site.owner.home.join(".config/systemd/user")),
         _ => Dir::at(Path::new("/etc/systemd/system")),
     }
+}
+
+fn drop_ins_dir(site: &Site, boot: Boot, unit: &str) -> Dir {
+    Dir::at(&units_dir(site, boot).path.join(format!("{unit}.d")))
 }
 
 fn agent_command(site: &Site) -> String {

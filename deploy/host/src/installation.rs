@@ -87,7 +87,7 @@ pub(crate) fn install(site: &Site, desired: &Installation) -> Result<()> {
     let boot = boot::best_available(site, desired.setup.allows_systemd, desired.setup.forbids_cron);
     let is_recorded = state.installation.as_ref() == Some(desired) && state.boot == boot;
     if is_recorded && can_run(site, desired) && boot::is_intact(site, desired, boot) {
-        return Ok(());
+        return boot::add_shutdown_wait(site);
     }
     let file = desired.binary_file();
     let mut source = site.deploy.open(&file).cannot(site.deploy.describe_action("read", &file))?;
@@ -102,7 +102,8 @@ pub(crate) fn install(site: &Site, desired: &Installation) -> Result<()> {
     }
     state.installation = Some(desired.clone());
     state.boot = boot;
-    state.write(&site.deploy)
+    state.write(&site.deploy)?;
+    boot::add_shutdown_wait(site)
 }
 
 /// Starts the installed agent and waits until it responds.

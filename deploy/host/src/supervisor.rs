@@ -15,7 +15,7 @@ use crate::protocol::{
 };
 use crate::site::Site;
 use crate::state::{Installation, State};
-use crate::{layout, node, volume};
+use crate::{boot, layout, node, volume};
 
 /// Ensures that the node is running, and waits for its process. If an unconfirmed deployment
 /// includes a new agent, the agent is replaced first.
@@ -31,6 +31,11 @@ pub(crate) fn start(
         .as_ref()
         .map(|unconfirmed| verified_agent(site, &unconfirmed.deployment))
         .transpose()?;
+    // An upgrade that keeps the agent installs no unit. Only a deployment fails on an error, because
+    // a plain start must work on a full disk.
+    if let (Err(failure), Some(_)) = (boot::add_shutdown_wait(site), &unconfirmed) {
+        return Err(failure);
+    }
     let old_pid =
         request_report(site, &AgentRequest::Report)?.and_then(|it| it.node).map(|node| node.pid);
     State::change(&site.deploy, |state| {

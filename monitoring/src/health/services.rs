@@ -6,6 +6,7 @@
 use api::format::{pluralize, sanitize_word, summarize_names};
 use api::messages::{Command, Verb, message};
 use api::service::{AlertStatus, Role, Status};
+use api::shutdown::ShutdownRisk;
 use api::silence::{Scope, Silence};
 use serde::{Serialize, Serializer};
 use serde_json::json;
@@ -245,7 +246,29 @@ fn gateway_problems(name: &str, status: &Status, view: &View<'_>) -> Vec<Problem
             " closes all connections now"
         )));
     }
+    problems.extend(status.shutdown_risk.map(|risk| shutdown_problem(name, risk)));
     problems
+}
+
+fn shutdown_problem(name: &str, risk: ShutdownRisk) -> Problem {
+    let warning = |why: &str| {
+        let cause = format!("a shutdown would stop {name} before its applications{why}");
+        Problem::new(Severity::Warning, cause)
+    };
+    match risk {
+        ShutdownRisk::OldAgent => warning(": its agent is from release 0.4").advise(message!(
+            "stop its applications, run ",
+            Verb::Stop.on(name),
+            format!(", and then upgrade the agent with `up -n {name}`")
+        )),
+        ShutdownRisk::ShortUserTimeout => {
+            warning(": its host gives `systemd --user` less than a minute to stop").advise(
+                "as root, set TimeoutStopSec=120s under [Service] in \
+                 /etc/systemd/system/user@.service.d/timeout.conf, and run `systemctl daemon-reload`",
+            )
+        }
+        ShutdownRisk::Other => warning("").advise("a newer paxosctl shows why"),
+    }
 }
 
 fn monitor_problems(name: &str, status: &Status) -> Vec<Problem> {

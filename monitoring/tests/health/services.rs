@@ -1,6 +1,7 @@
 //! How each state of a gateway or the monitor affects the verdict.
 
 use api::service::{AlertStatus, Role, Status};
+use api::shutdown::ShutdownRisk;
 use api::silence::{Scope, Silence};
 use monitoring::health::{Expectations, Observations, Problem, evaluate};
 use monitoring::sample::{Failure, ServiceSample};
@@ -113,6 +114,20 @@ fn silence_that_outlasts_its_planned_stop_is_reported() {
             "{summary}"
         );
         assert!(summary.contains(exit), "{summary}");
+    }
+}
+
+#[test]
+fn gateway_that_a_shutdown_would_stop_too_early_gets_a_warning_with_the_fix() {
+    for (risk, fix) in [
+        (ShutdownRisk::OldAgent, "stop -n gw`, and then upgrade the agent with `up -n gw`"),
+        (ShutdownRisk::ShortUserTimeout, "set TimeoutStopSec=120s"),
+    ] {
+        let gateway = ready().map(|status| Status { shutdown_risk: Some(risk), ..status });
+        let summary = summary(&observe(vec![("gw", Role::Gateway, gateway)]));
+        for part in ["warning: a shutdown would stop gw before its applications", fix, "exit 0"] {
+            assert!(summary.contains(part), "{summary}");
+        }
     }
 }
 

@@ -322,6 +322,7 @@ impl EventLoop {
     }
 
     fn admit(&mut self, stream: Stream) {
+        self.report.client_accepted();
         let socket = match stream.peer_address() {
             Some(address) => self.gateway.accept_from(address),
             None => self.gateway.accept(),

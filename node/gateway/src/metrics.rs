@@ -25,6 +25,8 @@ pub struct Health {
     /// `Err` holds the reason why the gateway cannot serve.
     pub readiness: Result<(), &'static str>,
     pub client_count: usize,
+    /// Number of connections accepted since startup.
+    pub accepted_count: u64,
     /// The addresses and names of a few clients.
     pub client_sample: Vec<(Option<SocketAddr>, String)>,
     /// The addresses of the serving nodes. New clients go to the first one.
@@ -58,6 +60,7 @@ impl Metrics {
             published_at: Instant::now(),
             readiness: Err("the gateway is starting"),
             client_count: 0,
+            accepted_count: 0,
             client_sample: Vec::new(),
             nodes: Vec::new(),
             lossy_nodes: Vec::new(),
@@ -65,7 +68,12 @@ impl Metrics {
         Metrics { exposition, latest: Mutex::new(health) }
     }
 
-    pub(crate) fn publish(&self, gateway: &Gateway, readiness: Result<(), &'static str>) {
+    pub(crate) fn publish(
+        &self,
+        gateway: &Gateway,
+        readiness: Result<(), &'static str>,
+        accepted_count: u64,
+    ) {
         let stats = gateway.stats();
         let nodes = gateway.serving_nodes();
         for (metric, value) in [
@@ -90,6 +98,7 @@ impl Metrics {
             published_at: Instant::now(),
             readiness,
             client_count: stats.client_count,
+            accepted_count,
             client_sample: sample.collect(),
             nodes,
             lossy_nodes: gateway.lossy_nodes().map(str::to_owned).collect(),

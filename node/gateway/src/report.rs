@@ -30,6 +30,7 @@ pub(crate) struct Report {
     summary: Option<Summary>,
     /// Whether the last log line about readiness said "ready".
     has_logged_ready: bool,
+    accepted_count: u64,
     has_served: bool,
     unready_ticks: u64,
     misconfigured_ticks: u64,
@@ -71,6 +72,7 @@ impl Report {
             nodes: BTreeMap::new(),
             summary: None,
             has_logged_ready: false,
+            accepted_count: 0,
             has_served: false,
             unready_ticks: 0,
             misconfigured_ticks: 0,
@@ -185,6 +187,10 @@ impl Report {
         }
     }
 
+    pub(crate) fn client_accepted(&mut self) {
+        self.accepted_count += 1;
+    }
+
     pub(crate) fn accept_failed(&self, error: &io::Error) {
         self.limiter.log("accept".to_owned(), |more| {
             warn!("cannot accept a client: {error}; retrying{more}");
@@ -212,7 +218,7 @@ impl Report {
             Phase::Running if gateway.is_ready() => Ok(()),
             Phase::Running => Err("no node can serve; see the gateway's log for the reason"),
         };
-        self.metrics.publish(gateway, readiness);
+        self.metrics.publish(gateway, readiness, self.accepted_count);
         if self.phase == Phase::Running {
             self.log_readiness(gateway);
         }

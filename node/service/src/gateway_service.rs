@@ -18,6 +18,7 @@
 //! because another process may still be listening on it. Without a listener, connections to it are
 //! refused, as with a closed port.
 
+pub(crate) mod shutdown;
 pub(crate) mod siblings;
 mod totals;
 
@@ -32,6 +33,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use api::service::{Access, Client, GatewaySettings, Settings, Sibling, SiblingState, Status};
+use api::shutdown::ShutdownRisk;
 use gateway::{Endpoints, Options, Running, StartError, Update};
 use monitoring::http::server::HttpResponse;
 use tokio::sync::watch;
@@ -55,6 +57,7 @@ pub(crate) struct GatewayService {
     /// The latest status and metrics from this gateway's other processes, by pid.
     siblings: BTreeMap<u32, Report>,
     totals: watch::Sender<Totals>,
+    shutdown_risk: watch::Receiver<Option<ShutdownRisk>>,
 }
 
 fn update_for(access: &Access) -> Result<Update> {
@@ -97,6 +100,7 @@ impl GatewayService {
     pub(crate) async fn start(
         settings: &Settings,
         gateway_settings: &GatewaySettings,
+        deploy_dir: &Path,
         access: &Access,
     ) -> Result<GatewayService> {
         let Update { seeds, tls } = update_for(access)?;
@@ -148,8 +152,15 @@ impl GatewayService {
                  restart"
             );
         }
-        let totals = watch::Sender::new(Totals::default());
-        Ok(GatewayService { running, dir, offer, predecessor, siblings: BTreeMap::new(), totals })
+        Ok(GatewayService {
+            running,
+            dir,
+            offer,
+            predecessor,
+            siblings: BTreeMap::new(),
+            totals: watch::Sender::new(Totals::default()),
+            shutdown_risk: shutdown::watch_risk(deploy_dir.to_owned()),
+        })
     }
 
     fn is_draining(&self) -> bool {
@@ -246,6 +257,8 @@ impl Service for GatewayService {
             nodes: health.nodes,
             lossy_nodes: health.lossy_nodes,
             client_count: health.client_count,
+            accepted_count: health.accepted_count,
+            shutdown_risk: *self.shutdown_risk.borrow(),
             can_share_ports: self.dir.has_own_socket(),
             siblings: self.describe_siblings(),
             ..Status::default()

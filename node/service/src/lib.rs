@@ -16,11 +16,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use api::admin::SilenceChange;
 use api::service::{Kind, Settings, Status};
-use monitoring::{http, monitor};
+use tokio::signal::unix::{SignalKind, signal};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 
-use self::gateway_service::{GatewayService, siblings};
+use self::gateway_service::{GatewayService, shutdown, siblings};
 use self::monitor_service::{MonitorService, alerting};
+use self::service::RESPONSE_TIMEOUT;
 
 /// The file that marks the data directory. The host agent waits for it to appear before starting
 /// the service, because the directory's file system may be mounted late.
@@ -29,7 +30,6 @@ const IDENTITY_FILE: &str = "identity";
 /// cluster member has.
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
 const LOG_DAYS: usize = 7;
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Runner {
     settings: Settings,
@@ -65,14 +65,19 @@ impl Runner {
         block_on(async {
             match &settings.service {
                 Kind::Gateway(role_settings) => {
-                    let gateway = GatewayService::start(settings, role_settings, &access).await?;
-                    service::run(gateway, settings, release, access_file, access).await
+                    let stop = shutdown::stop_signal(settings)?;
+                    let deploy_dir = access_file.parent().unwrap_or(Path::new(""));
+                    let gateway =
+                        GatewayService::start(settings, role_settings, deploy_dir, &access).await?;
+                    service::run(gateway, stop, settings, release, access_file, access).await
                 }
                 Kind::Monitor(role_settings) => {
                     let monitor =
                         MonitorService::start(settings, role_settings, access_file, &access)
                             .await?;
-                    service::run(monitor, settings, release, access_file, access).await
+                    let mut terminate = signal(SignalKind::terminate())?;
+                    let stop = async { _ = terminate.recv().await };
+                    service::run(monitor, stop, settings, release, access_file, access).await
                 }
             }
         })
@@ -135,6 +140,15 @@ impl Runner {
         })
     }
 
+    /// Waits until a gateway's clients have disconnected, as a shutdown of its machine does.
+    pub fn await_idle(&self) -> Result<()> {
+        ensure!(matches!(self.settings.service, Kind::Gateway(_)), "a monitor has no clients");
+        block_on(async {
+            shutdown::wait_for_clients(&self.settings).await;
+            Ok(())
+        })
+    }
+
     /// Sends a test alert from a running monitor. Returns the delivery result for each receiver, as
     /// JSON.
     pub fn send_test_alert(&self, within: Duration) -> Result<String> {
@@ -166,14 +180,7 @@ impl Runner {
     }
 
     async fn read_status(&self) -> Result<Status> {
-        let Settings { cluster, name, http, .. } = &self.settings;
-        let response =
-            http::get(&monitor::local_address(*http).to_string(), "/status", RESPONSE_TIMEOUT)
-                .await?;
-        match Status::parse(&response.text) {
-            Some(status) if status.cluster == *cluster && status.name == *name => Ok(status),
-            _ => bail!("another process is listening on {http}"),
-        }
+        service::read_status(&self.settings).await
     }
 }
 

@@ -6,14 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use api::service::{Access, HttpAccess, Settings, Status};
 use gateway::Endpoints;
 use monitoring::http::access::ScrapeFrom;
 use monitoring::http::server::HttpResponse;
 use monitoring::logging::LogLimiter;
+use monitoring::{http, monitor};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) trait Service {
     /// The interval between calls to [`Service::poll`].
@@ -60,16 +63,28 @@ pub(crate) fn read_access(path: &Path) -> Result<Access> {
         .with_context(|| format!("cannot read {}; run `paxosctl up` to rewrite it", path.display()))
 }
 
-/// Runs the main loop until SIGTERM, or until the service stops. `access` holds the `access.toml`
+/// Reads the `/status` endpoint of the running service.
+pub(crate) async fn read_status(settings: &Settings) -> Result<Status> {
+    let Settings { cluster, name, http, .. } = settings;
+    let address = monitor::local_address(*http).to_string();
+    let response = http::get(&address, "/status", RESPONSE_TIMEOUT).await?;
+    match Status::parse(&response.text) {
+        Some(status) if status.cluster == *cluster && status.name == *name => Ok(status),
+        _ => bail!("another process is listening on {http}"),
+    }
+}
+
+/// Runs the main loop until `stop` completes or the service stops. `access` holds the `access.toml`
 /// settings that the service started with.
 pub(crate) async fn run<S: Service>(
     mut service: S,
+    stop: impl Future<Output = ()>,
     settings: &Settings,
     release: &str,
     access_file: &Path,
     mut access: Access,
 ) -> Result<()> {
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut stop = std::pin::pin!(stop);
     let mut drain = signal(SignalKind::user_defined1())?;
     let (publish, published) = watch::channel(None);
     let other_endpoints = Arc::new(service.endpoints());
@@ -98,7 +113,7 @@ pub(crate) async fn run<S: Service>(
         service.publish(status);
         service.update_endpoints(&mut endpoints, settings.http, serve)?;
         tokio::select! {
-            _ = terminate.recv() => break,
+            () = &mut stop => break,
             _ = drain.recv() => service.drain(),
             () = tokio::time::sleep(S::POLL_INTERVAL) => {}
         }

@@ -5,6 +5,7 @@ mod introspection;
 mod misconfiguration;
 pub(crate) mod process;
 mod scenarios;
+mod shutdown;
 
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -124,7 +125,7 @@ async fn gateway_waits_for_its_cluster_and_replies_before_it_stops() {
     let pipeline = format!("PING|{}INCR n", "GET large|".repeat(20));
     writer.call(&pipeline, "+PONG");
     not_reading.call(&pipeline, "+PONG");
-    gateway.terminate();
+    gateway.signal(Signal::INT);
     gateway.wait_for_log("stopping");
     for _ in 0..20 {
         writer.expect(&large);

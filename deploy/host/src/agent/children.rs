@@ -1,18 +1,22 @@
 //! The agent's child processes. Only a gateway can have more than one.
 
-use std::process::ExitStatus;
+use std::io::{self, ErrorKind};
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Resource, Rlimit, Signal};
+use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 use super::backup_job::BackupJobs;
 use super::socket::{Running, TimedDeployment};
+use crate::files::Dir;
+use crate::layout;
 use crate::protocol::{Deployment, STOP_TIMEOUT};
 
 /// A node, gateway or monitor process.
 pub(super) struct Node {
-    pub(super) child: tokio::process::Child,
+    pub(super) child: Child,
     pub(super) pid: u32,
     pub(super) deployment: Deployment,
     pub(super) is_gateway: bool,
@@ -33,7 +37,52 @@ pub(super) struct OldProcesses {
     pub(super) leaving: Vec<Node>,
 }
 
+/// Returns a command that runs the deployment's `paxos-node` with its settings.
+pub(super) fn node_command(deploy: &Dir, deployment: &Deployment) -> Command {
+    let mut command = Command::new(deploy.join(&layout::release(&deployment.release)));
+    command.arg("--config").arg(deploy.join(&layout::settings(&deployment.settings)));
+    command.stdin(Stdio::null());
+    command
+}
+
+/// Starts a process with the open-file limit `nofile`. The kernel kills it when the agent exits.
+pub(super) fn spawn_supervised(mut command: Command, nofile: Option<u64>) -> io::Result<Child> {
+    let agent_pid = rustix::process::getpid();
+    let prepare = move || {
+        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+        // The agent may have exited before the parent-death signal was set.
+        if rustix::process::getppid() != Some(agent_pid) {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        if nofile.is_some() {
+            // Ignore errors: if `nofile` is higher than allowed, the node keeps its account's
+            // open-file limit.
+            let _ = rustix::process::setrlimit(
+                Resource::Nofile,
+                Rlimit { current: nofile, maximum: nofile },
+            );
+        }
+        Ok(())
+    };
+    // SAFETY: `prepare` only makes system calls, and allocates no memory.
+    unsafe { command.pre_exec(prepare) };
+    command.spawn()
+}
+
+/// Waits for the node to exit. Never completes if no node is running.
+pub(super) async fn exit_of(node: &mut Option<Node>) -> io::Result<ExitStatus> {
+    match node {
+        Some(node) => node.child.wait().await,
+        None => std::future::pending().await,
+    }
+}
+
 impl Node {
+    /// Returns whether this is a gateway process that has not been asked to exit.
+    pub(super) fn may_serve_clients(&self) -> bool {
+        self.is_gateway && self.kill_at.is_none()
+    }
+
     /// Returns the deadline for confirming this deployment, or `None` if it is already confirmed.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let seconds = self.unconfirmed.as_ref()?.seconds.min(u32::MAX.into());

@@ -4,9 +4,10 @@
 use std::path::Path;
 
 use paxos_host::protocol::{Confirm, Process, Start, Stop, UnconfirmedDeployment, Undo};
+use rustix::process::Signal;
 use test_support::wait::blocking::until;
 
-use crate::host::{Host, RESTART, SURVEY, await_exit, kill, start_unconfirmed};
+use crate::host::{Host, RESTART, SURVEY, await_exit, kill, signal, start_unconfirmed};
 use crate::serve::Serve;
 
 const GATEWAY: &str = "\n[companion.gateway]";
@@ -93,6 +94,32 @@ fn restart_and_stop_terminate_all_processes() {
     assert!(all.iter().all(is_running));
     serve.ask(Stop);
     assert!(!all.iter().any(is_running));
+}
+
+#[test]
+fn sigterm_to_the_agent_waits_for_the_clients_but_stop_does_not() {
+    let host = Host::plain();
+    // If this machine runs systemd, the agent asks it whether the host is shutting down.
+    host.add_tool("systemctl", "echo running");
+    let (mut serve, draining) = gateway(&host);
+    let current = upgrade(&host, &mut serve, "second");
+    let signal_agent_with_clients = |wait_count| {
+        host.sh("touch disk/data/clients");
+        signal(host.agents()[0], Signal::TERM);
+        signal(host.agents()[0], Signal::HUP);
+        until("the agent waits", || host.read("disk/data/waits").lines().count() == wait_count);
+    };
+    signal_agent_with_clients(1);
+    assert_eq!(serve.ask(SURVEY).supervisor.draining_count, 1);
+    assert!(is_running(&draining) && is_running(&current));
+    host.sh("rm disk/data/clients");
+    await_exit(draining.pid);
+    await_exit(current.pid);
+
+    let restarted = host.await_node(&mut serve, &current.deployment);
+    signal_agent_with_clients(2);
+    assert!(!serve.ask(Stop).was_killed && !is_running(&restarted));
+    until("the wait is canceled", || host.processes("--config").is_empty());
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //   exists, the node writes its pid to `journal/lock` and keeps that file open.
 // - It exits with code 0 on SIGTERM, 74 on SIGUSR1, and 4 on SIGUSR2.
 // - With gateway settings, SIGUSR1 only appends its pid to the file `retired`.
+// - `await-idle` appends a line to the file `waits`, and exits when the file `clients` is gone.
 // - It crashes or hangs if its settings contain the word `crashes` or `hangs`.
 // - It rejects access settings that contain the word `invalid`, and backups that contain `damaged`.
 
@@ -66,6 +67,11 @@ int main(int argc, char **argv) {
     if (reads_identity) return access("identity", R_OK) ? 4 : puts(read_file("identity")) < 0;
     if (argc == 3) return run(settings);
     if (!strcmp(argv[3], "get")) return puts(read_file("status")) < 0;
+    if (!strcmp(argv[3], "await-idle")) {
+        append("waits", "");
+        while (!access("clients", F_OK)) usleep(10000);
+        return 0;
+    }
     if (!strcmp(argv[3], "backup")) return reject(argv[5], "damaged");
     if (!strcmp(argv[3], "format")) {
         return append("identity",

@@ -98,14 +98,18 @@ impl DataDir {
         let _ = fs::remove_file(self.socket(pid));
     }
 
-    /// Returns the pids of the other gateway processes that have a socket in this directory. Some
-    /// of them may have crashed.
-    pub(super) fn other_pids(&self) -> Vec<u32> {
+    /// Returns the pids of the gateway processes that have a socket in this directory. Some of them
+    /// may have crashed.
+    pub(super) fn pids(&self) -> Vec<u32> {
         let Ok(files) = fs::read_dir(self.short_path()) else { return Vec::new() };
         let pid_of = |file: fs::DirEntry| -> Option<u32> {
             file.file_name().to_str()?.strip_prefix(SOCKET_PREFIX)?.parse().ok()
         };
-        files.flatten().filter_map(pid_of).filter(|pid| *pid != std::process::id()).collect()
+        files.flatten().filter_map(pid_of).collect()
+    }
+
+    pub(super) fn other_pids(&self) -> Vec<u32> {
+        self.pids().into_iter().filter(|pid| *pid != std::process::id()).collect()
     }
 
     /// Starts the task that serves requests from the gateway's other processes.

@@ -7,6 +7,7 @@ mod custom_files;
 mod endpoints;
 pub(super) mod inbox;
 mod long_runs;
+mod shutdown;
 pub(crate) mod system;
 mod upgrades;
 
