@@ -8,22 +8,26 @@
 //! 2. A *round* copies or compares each key that has a pending task (`ledger.rs`, `worker.rs`). A
 //!    key reported as changed is recopied. A copied key is compared in the next round, and is done
 //!    once both sides match.
-//! 3. At cutover, the operator stops the applications. The final rounds handle the remaining keys
-//!    and all streams.
+//! 3. At cutover, the operator stops the applications, and the migration blocks writes on the
+//!    source (`block.rs`). The final rounds handle the remaining keys and all streams.
 //!
 //! `procedure.rs` implements these steps. The target is consistent only after the last step. The
 //! target also reports its changes, so that the migration can detect an application that starts
 //! using it too early. `conditions.rs` checks the migration's assumptions, and `omissions.rs` lists
-//! what is not copied.
+//! what is not copied, and which of these losses the operator must accept.
 
 #![forbid(unsafe_code)]
 
+mod block;
 mod changes;
+mod claim;
 mod conditions;
 mod copier;
 mod digest;
 mod error;
 mod functions;
+mod idempotency;
+mod keyspace_events;
 mod ledger;
 mod marker;
 mod memory;
@@ -39,7 +43,9 @@ mod stream;
 mod value;
 mod worker;
 
-pub use error::{Error, Side, Unsupported};
-pub use plan::{Endpoint, Event, ExistingKeys, Operator, Plan, Summary};
+pub use error::{Error, Obstacle, Side, Unsupported};
+pub use plan::{
+    AcceptedLosses, BlockSource, Endpoint, Event, ExistingKeys, Operator, Plan, Summary,
+};
 pub use preflight::{Finding, Level, run as dry_run};
 pub use procedure::run;

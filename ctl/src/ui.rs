@@ -286,11 +286,6 @@ impl Ui {
         }
     }
 
-    /// Offers the user an optional action. Without a terminal, or with `--yes`, the answer is no.
-    pub fn offer(&self, question: &str) -> bool {
-        self.is_interactive && !self.yes && self.confirm(question).is_ok()
-    }
-
     /// Returns a channel that receives a message when the next line is read from stdin. At EOF, it
     /// closes without a message.
     pub fn next_line(&self) -> mpsc::Receiver<()> {

@@ -1,6 +1,6 @@
 //! The options of `paxosctl export`. The implementation is in `migrate.rs`.
 
-use crate::migration::Side;
+use crate::migration::{BlockSource, Side};
 
 use super::migrate::{self, Migration, Options};
 use crate::error::Result;
@@ -11,6 +11,8 @@ use crate::job::Context;
 /// This is the reverse of `import`, and it changes nothing in the cluster. The target can be Redis
 /// 7.0 or later, Redis Cluster, or Valkey. To migrate back to a server that still has your old
 /// data, add --delete.
+///
+/// The cluster keeps accepting writes after the cutover, so stop it once the export has succeeded.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -18,6 +20,7 @@ pub struct Args {
 }
 
 pub async fn run(Args { options }: Args, context: &Context) -> Result<()> {
-    let request = Migration { cluster: Side::Source, options, block_source: false, missing: false };
+    let request =
+        Migration { cluster: Side::Source, options, block: BlockSource::Never, missing: false };
     migrate::run(request, context).await
 }

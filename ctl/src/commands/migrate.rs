@@ -11,7 +11,10 @@ mod url;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::migration::{self, Endpoint, ExistingKeys, Finding, Level, Plan, Side, Summary};
+use crate::migration::{
+    self, AcceptedLosses, BlockSource, Endpoint, ExistingKeys, Finding, Level, Operator, Plan,
+    Side, Summary,
+};
 use api::format::{pluralize, sanitize_text};
 use serde_json::json;
 
@@ -59,6 +62,18 @@ pub struct Options {
     /// on the target are deleted, except with --missing.
     #[arg(long)]
     skip_unsupported: bool,
+    /// Do not add the source's notify-keyspace-events flags to those of the target.
+    #[arg(long)]
+    skip_keyspace_events: bool,
+    /// Accept a source that is newer than this release knows. New key properties may be lost.
+    #[arg(long)]
+    allow_newer_source: bool,
+    /// Accept a replica as the source. Writes that have not reached it are not copied.
+    #[arg(long, conflicts_with = "follow")]
+    allow_replica: bool,
+    /// Copy streams without the IDs with which `XADD IDMP` detects duplicates.
+    #[arg(long)]
+    drop_idmp_ids: bool,
     #[command(flatten)]
     login: AuthOptions,
     #[command(flatten)]
@@ -73,39 +88,24 @@ pub struct Migration {
     /// Whether the cluster is the source or the target.
     pub cluster: Side,
     pub options: Options,
-    pub block_source: bool,
+    pub block: BlockSource,
     pub missing: bool,
 }
 
-/// Runs the migration. Ctrl-C cancels it only before the cutover (the point at which applications
-/// switch to the target).
-pub async fn run(request: Migration, context: &Context) -> Result<()> {
-    let Migration { cluster: side, options, .. } = &request;
-    let verb = if *side == Side::Target { "import" } else { "export" };
-    let terminal = Terminal::new(context, verb, request.block_source, options.watch);
-    let mut work = Box::pin(execute(&request, verb, &terminal, context));
-    tokio::select! {
-        result = &mut work => result,
-        () = context.interrupt.requested() => match terminal.has_switched() {
-            true => work.await,
-            false => Err(terminal.add_state_hints(Error::new(Kind::Interrupted, "stopped by Ctrl-C or --timeout"))),
-        },
-    }
-}
-
 /// Migrates the data between the Redis server and the cluster. A dry run only prints its findings.
-async fn execute(
-    request: &Migration,
-    verb: &str,
-    terminal: &Terminal<'_>,
-    context: &Context,
-) -> Result<()> {
-    let Migration { cluster: cluster_side, options, missing, .. } = request;
+/// Ctrl-C cancels a migration only until the applications may switch to the target.
+pub async fn run(request: Migration, context: &Context) -> Result<()> {
+    let Migration { cluster: cluster_side, options, block, missing } = &request;
+    let verb = if *cluster_side == Side::Target { "import" } else { "export" };
+    let terminal = &Terminal::new(context, verb, options.watch);
     let url = Url::parse(&options.url, url::password_from_env().is_some())
         .map_err(|why| Error::usage("invalid Redis server URL").because(why))?;
     let redis = url.endpoint(&options.tls)?;
     // A database in the URL corresponds to database 0 of the cluster.
-    let (_gateway, cluster) = open_cluster(options, redis.database.map(|_| 0), context).await?;
+    let (_gateway, cluster) = tokio::select! {
+        opened = Box::pin(open_cluster(options, redis.database.map(|_| 0), context)) => opened?,
+        () = terminal.cancelled() => return Err(errors::interrupted()),
+    };
     let (source, target) =
         if *cluster_side == Side::Target { (redis, cluster) } else { (cluster, redis) };
     let existing = match options {
@@ -121,6 +121,13 @@ async fn execute(
         existing,
         skips_unsupported: options.skip_unsupported,
         follows: options.follow,
+        block: *block,
+        copies_keyspace_events: !options.skip_keyspace_events && !missing,
+        accepted: AcceptedLosses {
+            unknown_properties: options.allow_newer_source,
+            replication_lag: options.allow_replica,
+            idempotency_ids: options.drop_idmp_ids,
+        },
     };
     let explain = |error| {
         let error = terminal
@@ -171,6 +178,7 @@ async fn open_cluster(
         auth_args: target
             .credentials
             .map_or(Vec::new(), |(user, password)| vec![user.into(), password.into()]),
+        cli_options: Vec::new(),
         database,
     };
     Ok((gateway, endpoint))

@@ -15,6 +15,7 @@ use redis_client::{Connection, ConnectionError, command};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::migration::error::{Error, Result};
+use crate::migration::keyspace_events;
 use crate::migration::replies::{self, Info};
 use crate::migration::server::Server;
 
@@ -90,10 +91,10 @@ impl Feed {
         Ok(Feed { listeners, statistics, uses_events, own_config_set_count: 0 })
     }
 
-    /// Records that the migration itself sent a `CONFIG SET`, so that it is not mistaken for a
-    /// client turning keyspace events off.
-    pub(crate) fn record_own_config_set(&mut self) {
-        self.own_config_set_count += 1;
+    /// Records that the migration itself sent `count` `CONFIG SET` commands, so that they are not
+    /// mistaken for a client turning keyspace events off.
+    pub(crate) fn record_own_config_sets(&mut self, count: u64) {
+        self.own_config_set_count += count;
     }
 
     /// Returns the changes since the last call, including every write acknowledged before this
@@ -144,7 +145,7 @@ async fn enable_tracking<'a>(side: &Server<'a>) -> Result<Server<'a>> {
 
 async fn publishes_all_events(side: &mut Server<'_>) -> Result<bool> {
     for master in 0..side.facts.masters.len() {
-        let flags = side.setting(master, "notify-keyspace-events").await?.unwrap_or_default();
+        let flags = side.setting(master, keyspace_events::SETTING).await?.unwrap_or_default();
         if !flags.contains('E') || !flags.contains('A') {
             return Ok(false);
         }

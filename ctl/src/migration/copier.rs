@@ -12,7 +12,7 @@ use crate::migration::changes::{Changes, Feed};
 use crate::migration::digest::Digest;
 use crate::migration::error::{Error, Result, Side};
 use crate::migration::ledger::{Key, Ledger, Task};
-use crate::migration::marker::is_marker;
+use crate::migration::marker::{self, is_marker};
 use crate::migration::pipeline::Pipeline;
 use crate::migration::plan::{Event, ExistingKeys, Operator, Plan};
 use crate::migration::server::Server;
@@ -36,8 +36,6 @@ pub(crate) struct Copier<'a> {
     target_feed: Option<Feed>,
     /// The keys found on the target that the migration leaves unchanged.
     pub(crate) kept: HashSet<Key>,
-    /// The marker key found on the source, if an earlier migration into it was left unfinished.
-    pub(crate) source_marker: Option<Key>,
 }
 
 /// The keys on each side that match the plan's database and pattern.
@@ -46,10 +44,12 @@ pub(crate) struct Listing {
     /// May contain duplicates, because `SCAN` can return a key more than once.
     pub(crate) source: Vec<Key>,
     pub(crate) target: HashSet<Key>,
+    /// A marker key on the source, if a migration into the source is unfinished.
+    pub(crate) source_marker: Option<Key>,
 }
 
 /// Sorts the keys and splits them into batches, each within a single database.
-fn batches(keys: &mut [Key]) -> impl Iterator<Item = &[Key]> {
+pub(crate) fn batches(keys: &mut [Key]) -> impl Iterator<Item = &[Key]> {
     keys.sort_by_key(|key| key.db);
     keys.chunk_by(|one, other| one.db == other.db).flat_map(|keys| keys.chunks(BATCH_KEYS_MAX))
 }
@@ -75,7 +75,6 @@ impl<'a> Copier<'a> {
             databases: BTreeSet::new(),
             target_feed: None,
             kept: HashSet::new(),
-            source_marker: None,
         })
     }
 
@@ -97,7 +96,7 @@ impl<'a> Copier<'a> {
     pub(crate) async fn list_keys(&mut self) -> Result<Listing> {
         self.find_databases(Side::Source).await?;
         self.find_databases(Side::Target).await?;
-        let pattern = self.plan.pattern.as_deref().unwrap_or("*");
+        let filter = ["MATCH", self.plan.pattern.as_deref().unwrap_or("*")];
         let Worker { source, target } = &mut self.workers[0];
         let mut listing = Listing::default();
         for &db in &self.databases {
@@ -105,13 +104,39 @@ impl<'a> Copier<'a> {
             try_join(source.select(db), target.select(db)).await?;
             let mut at_source = |name: &[u8]| match key(name) {
                 Some(key) => listing.source.push(key),
-                None => self.source_marker = Some(Key { db, name: name.into() }),
+                None => listing.source_marker = Some(Key { db, name: name.into() }),
             };
             let mut at_target = |name: &[u8]| listing.target.extend(key(name));
-            try_join(source.scan(pattern, &mut at_source), target.scan(pattern, &mut at_target))
+            try_join(source.scan(&filter, &mut at_source), target.scan(&filter, &mut at_target))
                 .await?;
+            if let (None, Some(pattern)) = (&listing.source_marker, &self.plan.pattern) {
+                listing.source_marker = marker::find_covering(source, db, pattern).await?;
+            }
         }
         Ok(listing)
+    }
+
+    /// Returns the names of the keys that the source has now, or had when they were last read.
+    pub(crate) async fn all_source_names(&mut self) -> Result<HashSet<Bytes>> {
+        let listed = self.list_keys().await?.source;
+        let keys = listed.iter().chain(self.ledger.observations().map(|(key, _)| key));
+        Ok(keys.map(|key| Bytes::copy_from_slice(&key.name)).collect())
+    }
+
+    /// Returns the streams to migrate. Scans the source only if no key has been read yet.
+    pub(crate) async fn source_streams(&mut self) -> Result<Vec<Key>> {
+        if self.ledger.observations().next().is_some() {
+            return Ok(self.ledger.streams().cloned().collect());
+        }
+        self.find_databases(Side::Source).await?;
+        let filter = ["MATCH", self.plan.pattern.as_deref().unwrap_or("*"), "TYPE", "stream"];
+        let source = &mut self.workers[0].source;
+        let mut streams = Vec::new();
+        for &db in &self.databases {
+            source.select(db).await?;
+            source.scan(&filter, &mut |name| streams.push(Key { db, name: name.into() })).await?;
+        }
+        Ok(streams)
     }
 
     /// Expands each name into one key per database in use, because change notifications do not

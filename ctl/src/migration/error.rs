@@ -25,6 +25,8 @@ pub enum Error {
     Unsuitable(Side, String),
     /// The source cannot report its changes. Contains its error reply.
     CannotFollow(String),
+    /// The migration would lose data, or cannot do what the plan requires.
+    Rejected(Vec<Obstacle>),
     TargetHasKeys(usize),
     SameServer,
     /// Another migration has started writing to the target, or the target was flushed.
@@ -41,6 +43,18 @@ pub enum Error {
     SourceIsBusy(String),
     /// The operator answered no, or cannot be prompted.
     Declined,
+    /// The operator cancelled the migration before the applications switched to the target.
+    Cancelled,
+}
+
+/// A reason to reject a migration until the operator removes it or accepts its consequences.
+#[derive(Debug)]
+pub struct Obstacle {
+    /// The topic under which the dry run shows it.
+    pub topic: &'static str,
+    pub text: String,
+    /// What the operator can do. Unlike `text`, it contains no untrusted text.
+    pub remedy: String,
 }
 
 /// The items that the target cannot store, grouped by reason, with a count and one example for

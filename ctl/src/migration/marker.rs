@@ -2,11 +2,13 @@
 //! resumed after an interruption. A finished migration removes its marker, so that rerunning the
 //! command cannot overwrite data that applications are now using.
 
-use std::hash::{BuildHasher, RandomState};
+use std::collections::HashSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, RandomState};
 
 use redis_client::resp::Reply;
 
-use crate::migration::error::{Error, Result, Side};
+use crate::migration::error::{Error, Obstacle, Result, Side};
+use crate::migration::ledger::Key;
 use crate::migration::plan::Plan;
 use crate::migration::replies;
 use crate::migration::server::Server;
@@ -18,11 +20,52 @@ pub(crate) fn is_marker(key: &[u8]) -> bool {
     matches!(key.strip_prefix(NAME.as_bytes()), Some([] | [b':', ..]))
 }
 
+fn key_name(pattern: Option<&str>) -> String {
+    pattern.map_or(NAME.to_owned(), |it| format!("{NAME}:{it}"))
+}
+
+/// Looks in the selected database `db` for the marker key of a migration of all keys, or of the
+/// keys that match `pattern`. A scan for that pattern would miss both.
+pub(crate) async fn find_covering(
+    server: &mut Server<'_>,
+    db: u32,
+    pattern: &str,
+) -> Result<Option<Key>> {
+    for name in [None, Some(pattern)].map(key_name) {
+        if let Reply::Integer(1) = server.query_key(&[b"EXISTS", name.as_bytes()]).await? {
+            return Ok(Some(Key { db, name: name.as_bytes().into() }));
+        }
+    }
+    Ok(None)
+}
+
+/// The obstacle for a source that has the marker key `key`.
+pub(crate) fn unfinished_source(key: &Key) -> Obstacle {
+    Obstacle {
+        topic: "source",
+        text: format!(
+            "the source is an unfinished copy, as {key} shows, so it may be missing data"
+        ),
+        remedy: "finish the migration into the source first. To copy the source as it is, delete \
+                 that key on it"
+            .to_owned(),
+    }
+}
+
+/// Returns the end of a marker's value, which identifies the target's own keys.
+fn fingerprint(keys: &HashSet<Key>) -> String {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let sum = keys.iter().map(|key| hasher.hash_one(key)).fold(0, u64::wrapping_add);
+    format!(", keeps {sum:x}")
+}
+
 pub(crate) struct Marker {
     /// The marker's key name. It includes the pattern, so that migrations of different keys can run
     /// concurrently.
     key: String,
-    /// The prefix of the marker's value, which is the same for every run with the same plan.
+    /// The prefix of the marker's value, which is the same for every run with the same source.
+    origin: String,
+    /// A longer prefix, which is the same for every run with the same plan.
     description: String,
     /// The marker value that this run wrote. `None` before it is written, or if the user is not
     /// permitted to write the marker key.
@@ -31,10 +74,10 @@ pub(crate) struct Marker {
 
 impl Marker {
     pub(crate) fn of(plan: &Plan) -> Marker {
-        let key = plan.pattern.as_ref().map_or(NAME.to_owned(), |it| format!("{NAME}:{it}"));
-        let description =
-            format!("unfinished copy of {} ({:?}), ", plan.source.name, plan.existing);
-        Marker { key, description, written_value: None }
+        let key = key_name(plan.pattern.as_deref());
+        let origin = format!("unfinished copy of {} (", plan.source.name);
+        let description = format!("{origin}{:?}), ", plan.existing);
+        Marker { key, origin, description, written_value: None }
     }
 
     async fn read(&self, server: &mut Server<'_>) -> Result<Option<String>> {
@@ -47,10 +90,43 @@ impl Marker {
         Ok(self.read(target).await?.is_some_and(|value| value.starts_with(&self.description)))
     }
 
-    /// Writes the marker key, which flags the migration as unfinished. Returns false if the Redis
-    /// user lacks permission.
-    pub(crate) async fn write(&mut self, target: &mut Server<'_>) -> Result<bool> {
-        let value = format!("{}run {:x}", self.description, RandomState::new().hash_one(()));
+    /// Returns an obstacle if `target_only` may include keys that an interrupted run copied and
+    /// that have since been deleted on the source. Keeping them would bring them back.
+    pub(crate) async fn stale_keys(
+        &self,
+        target: &mut Server<'_>,
+        target_only: &HashSet<Key>,
+    ) -> Result<Option<Obstacle>> {
+        let earlier = self.read(target).await?.filter(|value| value.starts_with(&self.origin));
+        if target_only.is_empty()
+            || earlier.is_none_or(|it| it.ends_with(&fingerprint(target_only)))
+        {
+            return Ok(None);
+        }
+        Ok(Some(Obstacle {
+            topic: "target",
+            text: format!(
+                "the keys that exist only on the target ({}) may include some that an interrupted \
+                 run copied and that were then deleted on the source",
+                target_only.len()
+            ),
+            remedy: format!(
+                "use --delete instead of --replace to delete all of them. To keep all of them, \
+                 delete the key {:?} on the target",
+                self.key
+            ),
+        }))
+    }
+
+    /// Writes the marker key, which flags the migration as unfinished. `kept` holds the target's
+    /// keys that the migration leaves alone. Returns false if the Redis user lacks permission.
+    pub(crate) async fn write(
+        &mut self,
+        target: &mut Server<'_>,
+        kept: &HashSet<Key>,
+    ) -> Result<bool> {
+        let run = RandomState::new().hash_one(());
+        let value = format!("{}run {run:x}{}", self.description, fingerprint(kept));
         target.select(0).await?;
         match target.query_key(&[b"SET", self.key.as_bytes(), value.as_bytes()]).await? {
             reply if reply.error_code() == Some("NOPERM") => {}

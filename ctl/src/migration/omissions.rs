@@ -1,12 +1,14 @@
 //! Lists what a migration does not copy from the source. The dry run and the migration show the
-//! same list.
+//! same list. An omission that loses data without anyone noticing is an obstacle, unless the
+//! operator has accepted it.
 
 use crate::migration::copier::Copier;
-use crate::migration::error::Result;
+use crate::migration::error::{Obstacle, Result};
 use crate::migration::functions::LibraryListing;
+use crate::migration::keyspace_events::{self, Comparison, HIDDEN_BY_A, SETTING};
 use crate::migration::plan::Plan;
-use crate::migration::replies;
 use crate::migration::worker::Worker;
+use crate::migration::{idempotency, replies};
 
 /// A Redis-compatible server product.
 struct Product {
@@ -28,16 +30,43 @@ pub(crate) struct Omission {
     pub(crate) text: String,
 }
 
+#[derive(Default)]
+pub(crate) struct Omissions {
+    pub(crate) warnings: Vec<Omission>,
+    pub(crate) obstacles: Vec<Obstacle>,
+}
+
+impl Omissions {
+    fn warn(&mut self, topic: &'static str, text: String) {
+        self.warnings.push(Omission { topic, text });
+    }
+
+    fn add_loss(&mut self, is_accepted: bool, topic: &'static str, text: String, remedy: &str) {
+        if is_accepted {
+            self.warn(topic, text);
+        } else {
+            self.obstacles.push(Obstacle { topic, text, remedy: remedy.to_owned() });
+        }
+    }
+}
+
+/// Whether some of the source's keys are excluded from the migration.
+pub(crate) async fn is_partial(plan: &Plan, copier: &mut Copier<'_>) -> Result<bool> {
+    Ok(plan.pattern.is_some() || !other_databases(plan, copier).await?.is_empty())
+}
+
 /// Returns the non-empty databases that the plan excludes.
-pub(crate) async fn other_databases(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<String>> {
+async fn other_databases(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<String>> {
     let Some(only) = plan.source.database else { return Ok(Vec::new()) };
     let used = copier.connections().source.used_databases().await?;
     Ok(used.iter().filter(|db| **db != only).map(u32::to_string).collect())
 }
 
-pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omission>> {
-    let mut all = Vec::new();
-    let mut add = |topic, text: String| all.push(Omission { topic, text });
+pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Omissions> {
+    let mut all = Omissions::default();
+    add_losses(plan, copier, &mut all).await?;
+    add_keyspace_events(plan, copier.connections(), &mut all).await?;
+    let mut add = |topic, text| all.warn(topic, text);
     let databases = other_databases(plan, copier).await?.join(", ");
     if !databases.is_empty() {
         let cause = "the URL ends with a database number";
@@ -46,12 +75,8 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
     if let Some(pattern) = &plan.pattern {
         add("keys", format!("keys that do not match {pattern} are not copied"));
     }
-    if let Some(key) = &copier.source_marker {
-        add("keys", format!("{key} is not copied; it marks the source as an unfinished copy"));
-    }
     if copier.ledger.streams().next().is_some() {
-        let parts = "consumer idle times and XADD IDMP IDs";
-        add("streams", format!("these parts of streams are not copied: {parts}"));
+        add("streams", "consumer idle times are not copied".to_owned());
     }
 
     let Worker { source, target } = copier.connections();
@@ -63,13 +88,6 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
         }
     }
     let info = source.info("default").await?;
-    if let Some(text) = untested_version(&info) {
-        add("version", text);
-    }
-    if info.has("role", "slave") {
-        let text = "the source is a replica, so writes that have not reached it are not copied";
-        add("source", text.to_owned());
-    }
     if info.sum("number_of_cached_scripts") > 0 {
         let text = "cached scripts are not copied; applications must reload them after NOSCRIPT";
         add("scripts", text.to_owned());
@@ -88,17 +106,77 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
         let names = Vec::from_iter(missing.iter().map(|it| String::from_utf8_lossy(it))).join(", ");
         add("users", format!("these users are not copied: {names}"));
     }
-
-    const EVENTS: &str = "notify-keyspace-events";
-    let flags = source.setting(0, EVENTS).await?.unwrap_or_default();
-    if !flags.is_empty() && target.setting(0, EVENTS).await?.as_ref() != Some(&flags) {
-        let remedy = "set it on the target with CONFIG SET";
-        add("settings", format!("the source has {EVENTS} {flags}; {remedy}"));
-    }
     Ok(all)
 }
 
-/// Returns a warning if a master is newer than every tested version. Such a version may have key
+/// Adds the omissions that the operator must accept.
+async fn add_losses(plan: &Plan, copier: &mut Copier<'_>, all: &mut Omissions) -> Result<()> {
+    let info = copier.connections().source.info("default").await?;
+    if let Some(text) = untested_version(&info) {
+        let remedy = "use a newer paxosctl, or check in the source's release notes that your \
+                      applications use no new key properties, and add --allow-newer-source";
+        all.add_loss(plan.accepted.unknown_properties, "version", text, remedy);
+    }
+    // With `follows`, `conditions.rs` rejects a replica in any case.
+    if info.has("role", "slave") && !plan.follows {
+        let text = "the source is a replica, so writes that have not reached it are not copied";
+        let remedy = "specify the master instead, or add --allow-replica";
+        all.add_loss(plan.accepted.replication_lag, "source", text.to_owned(), remedy);
+    }
+    if let Some(key) = idempotency::find_stream(copier).await? {
+        let text = format!(
+            "the IDs with which XADD IDMP detects duplicates are not copied, so a retry can add an \
+             entry twice, for example to {key}"
+        );
+        let remedy = "make sure that no producer retries an entry after the migration, and add \
+                      --drop-idmp-ids";
+        all.add_loss(plan.accepted.idempotency_ids, "streams", text, remedy);
+    }
+    Ok(())
+}
+
+async fn add_keyspace_events(
+    plan: &Plan,
+    sides: &mut Worker<'_>,
+    all: &mut Omissions,
+) -> Result<()> {
+    let flags = match keyspace_events::compare(sides).await? {
+        Comparison::Unknown => {
+            let text = format!(
+                "the source does not allow CONFIG GET, so {SETTING} is not copied; set it on the \
+                 target if your applications use keyspace events"
+            );
+            all.warn("settings", text);
+            return Ok(());
+        }
+        Comparison::Present(flags) => flags,
+        Comparison::Missing(flags) if !plan.copies_keyspace_events => {
+            all.warn("settings", format!("the source has {SETTING} {flags}, which is not copied"));
+            return Ok(());
+        }
+        Comparison::Missing(flags) => {
+            if let Some(why) = keyspace_events::why_read_only(&mut sides.target).await? {
+                all.obstacles.push(Obstacle {
+                    topic: "settings",
+                    text: format!("{SETTING} {flags} cannot be set on the target: {why}"),
+                    remedy: "set it there by other means, and add --skip-keyspace-events"
+                        .to_owned(),
+                });
+            }
+            flags
+        }
+    };
+    if flags.contains('A') {
+        let text = format!(
+            "next to A, the source does not show these flags of {SETTING}, so they are not copied: \
+             {HIDDEN_BY_A}"
+        );
+        all.warn("settings", text);
+    }
+    Ok(())
+}
+
+/// Describes a master that is newer than every tested version. Such a version may have key
 /// properties that the migration does not read, and the comparison would not notice their loss,
 /// because it reads keys the same way as the copy does.
 fn untested_version(info: &replies::Info) -> Option<String> {
@@ -111,8 +189,7 @@ fn untested_version(info: &replies::Info) -> Option<String> {
         let (major, minor) = tested;
         Some(format!(
             "the source is {name} {version}, but migration is only tested up to {major}.{minor}, \
-             so newer key properties may be silently dropped; check its release notes to confirm \
-             that your applications use none"
+             so newer key properties may be silently dropped"
         ))
     })
 }

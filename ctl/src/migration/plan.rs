@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use redis_client::Tls;
 
-use crate::migration::error::Unsupported;
+use crate::migration::error::{Error, Result, Unsupported};
 
 pub struct Plan {
     pub source: Endpoint,
@@ -18,6 +19,31 @@ pub struct Plan {
     /// Whether applications keep using the source during the copy, until
     /// [`Event::StopApplications`].
     pub follows: bool,
+    /// Applies only if `follows` is set, because other migrations have no cutover.
+    pub block: BlockSource,
+    pub copies_keyspace_events: bool,
+    pub accepted: AcceptedLosses,
+}
+
+/// Whether the source rejects all writes from the cutover on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BlockSource {
+    /// Block it, but reject the migration if the source has keys that are not migrated, because
+    /// other applications may be using them.
+    IfFullyMigrated,
+    Always,
+    Never,
+}
+
+/// The possible losses that the operator has accepted. Any other one rejects the migration.
+#[derive(Clone, Copy, Default)]
+pub struct AcceptedLosses {
+    /// Key properties that were introduced after the newest tested version.
+    pub unknown_properties: bool,
+    /// Writes that have not reached the source, if it is a replica.
+    pub replication_lag: bool,
+    /// The IDs with which `XADD IDMP` detects duplicates.
+    pub idempotency_ids: bool,
 }
 
 impl Plan {
@@ -45,6 +71,9 @@ pub struct Endpoint {
     pub tls_name: Option<String>,
     /// The arguments to `AUTH`. Empty for no authentication.
     pub auth_args: Vec<Vec<u8>>,
+    /// The shell words that make `redis-cli` connect in the same way, without the address and the
+    /// password.
+    pub cli_options: Vec<String>,
     /// If set, the migration uses only this database. It is set on both endpoints or on neither.
     pub database: Option<u32>,
 }
@@ -78,17 +107,28 @@ pub trait Operator {
         libraries: &[String],
     ) -> bool;
 
-    /// Whether the source should reject all writes once the applications have stopped. Called
-    /// before the copy. `is_partial` is true if some keys are not migrated, and so may still be in
-    /// use by other applications.
-    fn wants_source_blocked(&self, is_partial: bool) -> bool;
-
     /// Whether the applications have stopped since [`Event::StopApplications`]. `None` if the
     /// operator can no longer answer.
     fn has_stopped_applications(&self) -> Option<bool>;
 
     /// Whether to keep watching for late writes after [`Event::StartApplications`].
     fn wants_to_watch(&self) -> bool;
+
+    /// Completes when the operator cancels the migration. Must not complete after
+    /// [`Event::StartApplications`].
+    fn cancelled(&self) -> LocalBoxFuture<'_, ()>;
+}
+
+/// Runs `work`, or drops it and fails with [`Error::Cancelled`].
+pub(crate) async fn unless_cancelled<T>(
+    operator: &dyn Operator,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::select! {
+        biased;
+        () = operator.cancelled() => Err(Error::Cancelled),
+        result = Box::pin(work) => result,
+    }
 }
 
 #[derive(Debug)]
@@ -107,10 +147,18 @@ pub enum Event<'a> {
     StopApplications {
         expected_pause: Duration,
     },
-    /// This master of the source now rejects writes. The command `undo` allows them again.
+    /// This master of the source rejects writes. The shell command `undo` allows them again.
     Blocked {
         address: &'a str,
         undo: &'a str,
+    },
+    /// The migration has failed, and this master of the source accepts writes again.
+    Unblocked {
+        address: &'a str,
+    },
+    /// These flags were added to `notify-keyspace-events` on the target.
+    KeyspaceEventsCopied {
+        flags: &'a str,
     },
     /// All keys have been compared. The migration now waits briefly to verify that nothing writes
     /// to the source.

@@ -1,21 +1,22 @@
 //! The dry run: checks whether the source's data and applications will work on the target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use redis_client::resp::Reply;
 
 use crate::migration::changes::Feed;
 use crate::migration::conditions::Conditions;
 use crate::migration::copier::{Copier, Listing};
-use crate::migration::error::{Error, Result, Side};
+use crate::migration::error::{Error, Obstacle, Result, Side};
 use crate::migration::functions::{ExtraLibraries, LibraryListing};
+use crate::migration::keyspace_events::{self, Comparison, SETTING};
 use crate::migration::ledger::Task;
-use crate::migration::marker::Marker;
-use crate::migration::omissions;
-use crate::migration::plan::{ExistingKeys, Operator, Plan};
+use crate::migration::marker::{self, Marker};
+use crate::migration::plan::{BlockSource, ExistingKeys, Operator, Plan, unless_cancelled};
 use crate::migration::replies::{self, Info};
 use crate::migration::server::Server;
 use crate::migration::worker::Worker;
+use crate::migration::{block, omissions};
 
 /// The memory usage that an empty Paxos cluster reports.
 const EMPTY_CLUSTER_BYTES: u64 = 1 << 20;
@@ -41,6 +42,10 @@ pub struct Finding {
 struct Findings(Vec<Finding>);
 
 pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
+    unless_cancelled(operator, check_all(plan, operator)).await
+}
+
+async fn check_all(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     let mut copier = Copier::connect(plan, operator).await?;
     let mut findings = Findings::default();
     findings.check_conditions(plan, copier.connections()).await?;
@@ -53,13 +58,18 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     findings.check_memory(plan, needed_bytes, &target, sides.target.facts.is_paxos);
     findings.check_eviction(&source, &target);
     let omissions = omissions::list(plan, &mut copier).await?;
-    if !omissions.iter().any(|it| it.topic == "modules") {
+    if !omissions.warnings.iter().any(|it| it.topic == "modules") {
         findings.add(Level::Ok, "modules", "none are loaded on the source");
     }
-    for omission in omissions {
+    for omission in omissions.warnings {
         findings.add(Level::Warning, omission.topic, omission.text);
     }
+    for obstacle in omissions.obstacles {
+        findings.add_obstacle(Level::Problem, obstacle);
+    }
+    findings.check_keyspace_events(plan, copier.connections()).await?;
     findings.check_feed(plan, &mut copier.connections().source).await?;
+    findings.check_blocks(plan, &mut copier).await?;
     Ok(findings.0)
 }
 
@@ -91,6 +101,10 @@ fn format_size(bytes: u64) -> String {
 impl Findings {
     fn add(&mut self, level: Level, topic: &'static str, text: impl Into<String>) {
         self.0.push(Finding { level, topic, text: text.into() });
+    }
+
+    fn add_obstacle(&mut self, level: Level, Obstacle { topic, text, remedy }: Obstacle) {
+        self.add(level, topic, format!("{text}; {remedy}"));
     }
 
     async fn check_conditions(&mut self, plan: &Plan, sides: &mut Worker<'_>) -> Result<()> {
@@ -155,16 +169,26 @@ impl Findings {
     /// Reports whether the source's keys can be copied, and returns an estimate of the memory they
     /// need on the target.
     async fn check_keys(&mut self, plan: &Plan, copier: &mut Copier<'_>) -> Result<u64> {
-        let Listing { source, target } = copier.list_keys().await?;
+        let Listing { source, target, source_marker } = copier.list_keys().await?;
+        if let Some(key) = source_marker {
+            self.add_obstacle(Level::Problem, marker::unfinished_source(&key));
+        }
         for key in source {
             if plan.existing != ExistingKeys::Keep || !target.contains(&key) {
                 copier.ledger.assign(key, Task::Inspect);
             }
         }
-        let target_only_count = target.iter().filter(|key| !copier.ledger.contains(key)).count();
+        let target_only: HashSet<_> =
+            target.iter().filter(|key| !copier.ledger.contains(key)).cloned().collect();
+        let target_only_count = target_only.len();
         let shared_count = target.len() - target_only_count;
-        let is_resumed =
-            Marker::of(plan).exists_from_earlier_run(&mut copier.connections().target).await?;
+        let (marker, server) = (Marker::of(plan), &mut copier.connections().target);
+        let is_resumed = marker.exists_from_earlier_run(server).await?;
+        if plan.existing == ExistingKeys::Replace
+            && let Some(obstacle) = marker.stale_keys(server, &target_only).await?
+        {
+            self.add_obstacle(Level::Problem, obstacle);
+        }
         let (level, text) = match plan.existing {
             _ if target.is_empty() => (Level::Ok, "it has no keys".to_owned()),
             ExistingKeys::Keep => (Level::Ok, format!("its {target_only_count} keys will be kept")),
@@ -272,6 +296,46 @@ impl Findings {
             count => (Level::Problem, format!("the source has evicted {count} keys, {rejects}")),
         };
         self.add(level, "eviction", text);
+    }
+
+    async fn check_keyspace_events(&mut self, plan: &Plan, sides: &mut Worker<'_>) -> Result<()> {
+        if plan.copies_keyspace_events
+            && let Comparison::Missing(flags) = keyspace_events::compare(sides).await?
+            && keyspace_events::why_read_only(&mut sides.target).await?.is_none()
+        {
+            let text =
+                format!("the source has {SETTING} {flags}, which will be added on the target");
+            match keyspace_events::uncommon(&flags).as_str() {
+                "" => self.add(Level::Ok, "settings", text),
+                rare => {
+                    let text =
+                        format!("{text}, except those flags among {rare} that it does not know");
+                    self.add(Level::Warning, "settings", text);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_blocks(&mut self, plan: &Plan, copier: &mut Copier<'_>) -> Result<()> {
+        let is_partial = omissions::is_partial(plan, copier).await?;
+        let Worker { source, target } = copier.connections();
+        for obstacle in block::target_obstacles(target).await? {
+            self.add_obstacle(Level::Problem, obstacle);
+        }
+        match block::source_obstacle(plan, source, is_partial).await? {
+            Some(obstacle) if plan.follows => self.add_obstacle(Level::Problem, obstacle),
+            Some(obstacle) => {
+                let text = format!("with --follow, {}", obstacle.text);
+                self.add_obstacle(Level::Warning, Obstacle { text, ..obstacle });
+            }
+            None if plan.block == BlockSource::Never => {}
+            None => {
+                let text = "with --follow, the source will reject writes from the cutover on";
+                self.add(Level::Ok, "block", text);
+            }
+        }
+        Ok(())
     }
 
     async fn check_feed(&mut self, plan: &Plan, source: &mut Server<'_>) -> Result<()> {

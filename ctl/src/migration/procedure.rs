@@ -4,16 +4,19 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use crate::migration::block::{self, Block};
 use crate::migration::changes::{Changes, Feed};
+use crate::migration::claim::claim_target;
 use crate::migration::conditions::Conditions;
 use crate::migration::copier::{Copier, Listing};
-use crate::migration::error::{Error, Result};
+use crate::migration::error::{Error, Obstacle, Result};
 use crate::migration::functions::{ExtraLibraries, Functions};
 use crate::migration::ledger::{Key, Task};
-use crate::migration::marker::Marker;
-use crate::migration::plan::{Event, ExistingKeys, Operator, Plan, Summary};
-use crate::migration::worker::Worker;
-use crate::migration::{omissions, replies};
+use crate::migration::marker::{self, Marker};
+use crate::migration::plan::{
+    BlockSource, Event, ExistingKeys, Operator, Plan, Summary, unless_cancelled,
+};
+use crate::migration::{keyspace_events, omissions};
 
 /// The delay between rounds. A key that changes many times during this delay is copied only once.
 const ROUND_DELAY: Duration = Duration::from_millis(100);
@@ -21,10 +24,6 @@ const SHORT_ROUND: Duration = Duration::from_millis(500);
 /// The source must remain unchanged for this long after the final round. This detects most
 /// applications that are still running.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
-/// A master rejects writes while it has fewer replicas than this setting requires.
-const BLOCKING_SETTING: &str = "min-replicas-to-write";
-const LAG_SETTING: &str = "min-replicas-max-lag";
-const BLOCKING_VALUE: &str = "99";
 
 struct Migration<'a> {
     plan: &'a Plan,
@@ -36,36 +35,16 @@ struct Migration<'a> {
     feed: Option<Feed>,
     marker: Marker,
     conditions: Conditions,
-    /// The indexes of the source masters on which the migration has blocked writes.
-    blocked_masters: Vec<usize>,
+    block: Block,
     functions: Functions,
     summary: Summary,
 }
 
 pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
-    let mut copier = Copier::connect(plan, operator).await?;
-    let conditions = Conditions::capture(plan, copier.connections()).await?;
-    conditions.check(copier.connections()).await?;
-    let has_other_databases = !omissions::other_databases(plan, &mut copier).await?.is_empty();
-    let mut it = Migration {
-        plan,
-        operator,
-        conditions,
-        blocked_masters: Vec::new(),
-        copier,
-        is_partial: plan.pattern.is_some() || has_other_databases,
-        feed: None,
-        marker: Marker::of(plan),
-        functions: Functions::default(),
-        summary: Summary::default(),
-    };
-    it.report_omissions().await?;
-    if plan.existing == ExistingKeys::Keep {
-        it.add_missing().await?;
-    } else if plan.follows {
-        it.follow_and_cut_over().await?;
-    } else {
-        it.copy_once().await?;
+    let mut it = unless_cancelled(operator, Migration::connect(plan, operator)).await?;
+    if let Err(error) = unless_cancelled(operator, it.migrate()).await {
+        it.block.lift(&mut it.copier.connections().source, operator).await;
+        return Err(error);
     }
     for (_, seen) in it.copier.ledger.observations() {
         it.summary.keys += 1;
@@ -74,12 +53,53 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     Ok(Summary { libraries: it.functions.copied_count(), ..it.summary })
 }
 
-impl Migration<'_> {
+fn reject_if_any(obstacles: impl IntoIterator<Item = Obstacle>) -> Result<()> {
+    let obstacles = Vec::from_iter(obstacles);
+    if obstacles.is_empty() { Ok(()) } else { Err(Error::Rejected(obstacles)) }
+}
+
+impl<'a> Migration<'a> {
+    async fn connect(plan: &'a Plan, operator: &'a dyn Operator) -> Result<Migration<'a>> {
+        let mut copier = Copier::connect(plan, operator).await?;
+        let conditions = Conditions::capture(plan, copier.connections()).await?;
+        conditions.check(copier.connections()).await?;
+        Ok(Migration {
+            plan,
+            operator,
+            conditions,
+            block: Block::default(),
+            is_partial: omissions::is_partial(plan, &mut copier).await?,
+            copier,
+            feed: None,
+            marker: Marker::of(plan),
+            functions: Functions::default(),
+            summary: Summary::default(),
+        })
+    }
+
+    async fn migrate(&mut self) -> Result<()> {
+        let sides = self.copier.connections();
+        let mut obstacles = block::target_obstacles(&mut sides.target).await?;
+        if self.plan.follows {
+            block::report_existing(&mut sides.source, self.operator).await?;
+            obstacles.extend(
+                block::source_obstacle(self.plan, &mut sides.source, self.is_partial).await?,
+            );
+        }
+        obstacles.extend(self.report_omissions().await?);
+        reject_if_any(obstacles)?;
+        if self.plan.existing == ExistingKeys::Keep {
+            self.add_missing().await
+        } else if self.plan.follows {
+            self.follow_and_cut_over().await
+        } else {
+            self.copy_once().await
+        }
+    }
+
     async fn follow_and_cut_over(&mut self) -> Result<()> {
-        let source = &mut self.copier.connections().source;
-        self.feed = Some(Feed::open(source).await?);
-        let must_block =
-            !source.facts.is_paxos && self.operator.wants_source_blocked(self.is_partial);
+        self.feed = Some(Feed::open(&mut self.copier.connections().source).await?);
+        let must_block = self.plan.block != BlockSource::Never;
         self.copy_all().await?;
         self.rehearse().await?;
         loop {
@@ -94,11 +114,19 @@ impl Migration<'_> {
                 result => break result?,
             }
         }
-        self.check_block().await?;
+        if must_block {
+            block::check(&mut self.copier.connections().source).await?;
+        }
         self.finish().await?;
         self.operator.notify(Event::StartApplications { skipped: self.summary.skipped.count() });
         // Errors are only warnings here: the migration is complete, and the operator may already
         // have stopped the source.
+        let source = &mut self.copier.connections().source;
+        if !must_block {
+            self.warn("the source still accepts writes, but they no longer reach the target");
+        } else if block::persist(source, self.operator).await.is_err() {
+            self.warn("the source is not responding, and a restart may unblock it");
+        }
         match self.watch().await {
             Ok(()) => {}
             Err(Error::Unsuitable(_, why)) => {
@@ -113,12 +141,7 @@ impl Migration<'_> {
     async fn copy_once(&mut self) -> Result<()> {
         match Feed::open(&mut self.copier.connections().source).await {
             Ok(feed) => self.feed = Some(feed),
-            Err(Error::CannotFollow(_)) => {
-                self.warn(
-                    "the source cannot report changes, so make sure that no application writes to \
-                     it",
-                );
-            }
+            Err(Error::CannotFollow(_)) => {}
             Err(other) => return Err(other),
         }
         self.copy_all().await?;
@@ -127,7 +150,7 @@ impl Migration<'_> {
     }
 
     async fn add_missing(&mut self) -> Result<()> {
-        let Listing { source, target } = self.copier.list_keys().await?;
+        let Listing { source, target, .. } = self.list_keys().await?;
         for key in source.into_iter().filter(|key| !target.contains(key)) {
             self.copier.ledger.assign(key, Task::Add);
         }
@@ -141,10 +164,10 @@ impl Migration<'_> {
         self.finish().await
     }
 
-    /// Warns about all remaining differences between source and target, and removes the marker key
-    /// that flags the migration as unfinished.
+    /// Warns about all remaining differences between source and target, copies the keyspace
+    /// event flags, and removes the marker key that flags the migration as unfinished.
     async fn finish(&mut self) -> Result<()> {
-        self.report_omissions().await?;
+        reject_if_any(self.report_omissions().await?)?;
         if let Some(text) =
             ExtraLibraries::find(self.plan, self.copier.connections()).await?.warning()
         {
@@ -161,18 +184,27 @@ impl Migration<'_> {
                  they are kept"
             ));
         }
+        keyspace_events::copy(self.plan, self.copier.connections(), self.operator).await?;
         self.marker.remove(&mut self.copier.connections().target).await
     }
 
     /// Warns about everything that is not copied, unless an earlier call already reported it.
-    async fn report_omissions(&mut self) -> Result<()> {
+    /// Returns the losses that the operator has not accepted.
+    async fn report_omissions(&mut self) -> Result<Vec<Obstacle>> {
         let omissions = omissions::list(self.plan, &mut self.copier).await?;
-        let texts = Vec::from_iter(omissions.into_iter().map(|it| it.text));
+        let texts = Vec::from_iter(omissions.warnings.into_iter().map(|it| it.text));
         for text in texts.iter().filter(|text| !self.summary.left_behind.contains(text)) {
             self.warn(text);
         }
         self.summary.left_behind = texts;
-        Ok(())
+        Ok(omissions.obstacles)
+    }
+
+    /// Lists the keys on both sides. Fails if the source is itself an unfinished copy.
+    async fn list_keys(&mut self) -> Result<Listing> {
+        let listing = self.copier.list_keys().await?;
+        reject_if_any(listing.source_marker.as_ref().map(marker::unfinished_source))?;
+        Ok(listing)
     }
 
     fn warn(&self, text: impl AsRef<str>) {
@@ -182,18 +214,23 @@ impl Migration<'_> {
     /// Copies and compares each key once.
     async fn copy_all(&mut self) -> Result<()> {
         let started_at = Instant::now();
-        let listing = self.copier.list_keys().await?;
+        let listing = self.list_keys().await?;
         let target_count = listing.target.len();
         let only_target = self.assign_all(listing);
         let listing_time = started_at.elapsed();
-        self.claim_target(target_count - only_target.len(), only_target.len()).await?;
+        let Migration { plan, operator, copier, marker, .. } = self;
+        let shared_count = target_count - only_target.len();
+        let libraries =
+            claim_target(plan, *operator, copier.connections(), marker, shared_count, &only_target)
+                .await?;
+        self.functions.mark_deletable(&libraries);
         self.handle_target_only_keys(only_target);
 
         let started_at = Instant::now();
         self.summary.first_copy_keys = self.copier.run_round(Some("copying")).await?;
         self.summary.first_copy = listing_time + started_at.elapsed();
         self.copy_functions().await?;
-        self.report_omissions().await?;
+        reject_if_any(self.report_omissions().await?)?;
         if !self.copier.follow_target().await? && self.plan.follows {
             self.warn(
                 "the target cannot report changes, so the cutover compares all keys again and will \
@@ -207,7 +244,7 @@ impl Migration<'_> {
 
     /// Schedules a copy or a comparison for each source key. Returns the target's keys that are not
     /// part of the migration.
-    fn assign_all(&mut self, Listing { source, mut target }: Listing) -> HashSet<Key> {
+    fn assign_all(&mut self, Listing { source, mut target, .. }: Listing) -> HashSet<Key> {
         let ledger = &mut self.copier.ledger;
         ledger.compare_all();
         for key in source {
@@ -227,48 +264,6 @@ impl Migration<'_> {
         for key in keys {
             self.copier.ledger.assign(key, Task::Copy);
         }
-    }
-
-    /// Checks that the migration may change the target's keys, and writes the marker key.
-    /// `shared_count` is the number of keys that exist on both sides, and `target_only_count` is
-    /// the number that exist only on the target.
-    async fn claim_target(&mut self, shared_count: usize, target_only_count: usize) -> Result<()> {
-        let is_resumed =
-            self.marker.exists_from_earlier_run(&mut self.copier.connections().target).await?;
-        let surplus = ExtraLibraries::find(self.plan, self.copier.connections()).await?;
-        let libraries = surplus.names_to_delete();
-        match self.plan.existing {
-            _ if shared_count + target_only_count + libraries.len() == 0 => {}
-            ExistingKeys::Refuse if !is_resumed => {
-                return Err(Error::TargetHasKeys(shared_count + target_only_count));
-            }
-            ExistingKeys::Replace if is_resumed && target_only_count > 0 => self.warn(format!(
-                "keeping {target_only_count} keys that exist only on the target. Some may have \
-                 been copied by the interrupted run and deleted on the source since then"
-            )),
-            ExistingKeys::Replace => {}
-            _ if self.operator.allows_overwrite(
-                is_resumed,
-                shared_count,
-                target_only_count,
-                libraries,
-            ) =>
-            {
-                self.functions.mark_deletable(libraries)
-            }
-            _ => return Err(Error::Declined),
-        }
-        let Worker { source, target } = self.copier.connections();
-        if !self.marker.write(target).await? {
-            self.warn(
-                "this user is not permitted to write the marker key on the target, so resuming an \
-                 interrupted run will require --delete",
-            );
-        } else if self.marker.exists_on(source).await? {
-            self.marker.remove(target).await?;
-            return Err(Error::SameServer);
-        }
-        Ok(())
     }
 
     async fn take_changes(&mut self) -> Result<Changes> {
@@ -308,7 +303,7 @@ impl Migration<'_> {
     }
 
     async fn list_again(&mut self) -> Result<()> {
-        let listing = self.copier.list_keys().await?;
+        let listing = self.list_keys().await?;
         let only_target = self.assign_all(listing);
         // Keep the keys that exist only on the target. Applications may have created them during
         // the migration, and the operator has not agreed to delete them.
@@ -372,55 +367,13 @@ impl Migration<'_> {
     }
 
     async fn block_source(&mut self) -> Result<()> {
-        self.blocked_masters.clear();
+        // Another application may have started to use another database during the copy.
+        self.is_partial |= omissions::is_partial(self.plan, &mut self.copier).await?;
         let source = &mut self.copier.connections().source;
-        for (master, address) in source.facts.clone().masters.iter().enumerate() {
-            if source.setting(master, LAG_SETTING).await?.as_deref() == Some("0") {
-                let text = format!(
-                    "cannot block writes on {address}, so it still accepts them: its {LAG_SETTING} \
-                     setting is 0, which disables {BLOCKING_SETTING}"
-                );
-                self.operator.notify(Event::Warning(&text));
-                continue;
-            }
-            // An interrupted run may already have blocked this master. In that case the previous
-            // value is lost, and `undo` sets 0.
-            let previous = source.setting(master, BLOCKING_SETTING).await?;
-            let previous = previous.filter(|value| value != BLOCKING_VALUE);
-            let previous: u32 = previous.and_then(|value| value.parse().ok()).unwrap_or(0);
-            let undo = format!("CONFIG SET {BLOCKING_SETTING} {previous}");
-            let block = ["CONFIG", "SET", BLOCKING_SETTING, BLOCKING_VALUE].map(str::as_bytes);
-            match replies::no_error(source.query(master, &block).await?) {
-                Ok(_) => {
-                    if let Some(feed) = &mut self.feed {
-                        feed.record_own_config_set();
-                    }
-                    self.blocked_masters.push(master);
-                    self.operator.notify(Event::Blocked { address, undo: &undo });
-                }
-                Err(message) => {
-                    let text = format!(
-                        "cannot block writes on {address}, so it still accepts them: {message}"
-                    );
-                    self.operator.notify(Event::Warning(&text));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Warns if a blocked master accepts writes again.
-    async fn check_block(&mut self) -> Result<()> {
-        for master in self.blocked_masters.clone() {
-            let source = &mut self.copier.connections().source;
-            if source.setting(master, BLOCKING_SETTING).await?.as_deref() != Some(BLOCKING_VALUE)
-                || source.setting(master, LAG_SETTING).await?.as_deref() == Some("0")
-            {
-                let address = source.facts.masters[master].clone();
-                self.warn(format!(
-                    "{address} accepts writes again, because its settings were changed"
-                ));
-            }
+        reject_if_any(block::partial_obstacle(self.plan, self.is_partial))?;
+        let command_count = self.block.apply(source, self.operator).await?;
+        if let Some(feed) = &mut self.feed {
+            feed.record_own_config_sets(command_count);
         }
         Ok(())
     }
@@ -446,6 +399,10 @@ impl Migration<'_> {
             changes = self.take_changes().await?;
             if changes.all_keys_changed {
                 continue;
+            }
+            if self.feed.is_none() {
+                // Only reading every key once more can show whether an application is writing.
+                changes.names = self.copier.all_source_names().await?;
             }
             let written = self.copier.find_source_write(&changes, self.is_partial).await?;
             if let Some(key) = written {

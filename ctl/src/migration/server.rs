@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use api::format::sanitize_word;
 use bytes::Bytes;
+use deploy::remote::ssh::quote;
 use redis_client::resp::Reply;
 use redis_client::{Connection, ConnectionError};
 
@@ -42,6 +44,8 @@ pub(crate) struct ServerInfo {
     pub(crate) has_field_expiry: bool,
     /// Whether set members can expire.
     pub(crate) has_member_expiry: bool,
+    /// Whether the server supports `XADD IDMP`.
+    pub(crate) has_idempotent_streams: bool,
     pub(crate) has_memory_usage: bool,
     pub(crate) arg_bytes_max: usize,
     /// How far the server's clock is ahead of this machine's clock.
@@ -142,6 +146,7 @@ impl<'a> Server<'a> {
             has_expire_time: first.supports(b"PEXPIRETIME").await?,
             has_field_expiry: first.supports(b"HPEXPIRETIME").await?,
             has_member_expiry: first.supports(b"SPEXPIRETIME").await?,
+            has_idempotent_streams: first.supports(b"XCFGSET").await?,
             has_memory_usage: !matches!(memory_usage.error_code(), Some("ERR" | "NOPERM")),
             arg_bytes_max: bulk_max.and_then(|it| it.parse().ok()).unwrap_or(ARG_BYTES_MAX),
             clock_ahead_ms: first.get(0, &[b"TIME"], replies::unix_ms).await? - local_ms(),
@@ -171,13 +176,33 @@ impl<'a> Server<'a> {
         Ok(server)
     }
 
+    /// Only an address that the operator specified counts as a Unix socket. A server must not be
+    /// able to redirect the migration to a local socket.
+    fn is_unix_socket(&self, address: &str) -> bool {
+        address.starts_with('/') && address == self.endpoint.address
+    }
+
+    /// Returns the shell command that sends `command` to a master.
+    pub(crate) fn cli_command(&self, master: usize, command: &str) -> String {
+        let address = &self.facts.masters[master];
+        let mut words = vec!["redis-cli".to_owned()];
+        if self.is_unix_socket(address) {
+            words.push(format!("-s {}", quote(address)));
+        } else {
+            let (host, port) = address.rsplit_once(':').unwrap_or_default();
+            let host = sanitize_word(host.trim_matches(['[', ']']));
+            words.push(format!("-h {host} -p {}", sanitize_word(port)));
+        }
+        words.extend(self.endpoint.cli_options.iter().cloned());
+        words.push(command.to_owned());
+        words.join(" ")
+    }
+
     async fn connect(&self, master: usize) -> Result<Connection> {
         let lost = |lost| Error::Lost(self.side, lost);
         let Endpoint { tls, tls_name, auth_args, .. } = self.endpoint;
         let address = &self.facts.masters[master];
-        // Use a Unix socket only if the operator specified it. A server must not be able to
-        // redirect the migration to a local socket.
-        let opened = if address.starts_with('/') && *address == self.endpoint.address {
+        let opened = if self.is_unix_socket(address) {
             Connection::open_unix(address, CONNECT_TIMEOUT).await
         } else {
             let name = tls_name.as_ref().map_or(address.clone(), |name| format!("{name}:0"));
@@ -209,8 +234,13 @@ impl<'a> Server<'a> {
     /// outstanding at this point, so no command is sent twice.
     async fn reconnect_if_closed(&mut self, master: usize) -> Result<()> {
         if self.may_reconnect && !self.connections[master].is_open() {
-            self.connections[master] = self.connect(master).await?;
+            self.reconnect(master).await?;
         }
+        Ok(())
+    }
+
+    pub(crate) async fn reconnect(&mut self, master: usize) -> Result<()> {
+        self.connections[master] = self.connect(master).await?;
         Ok(())
     }
 
@@ -282,6 +312,27 @@ impl<'a> Server<'a> {
         Ok(pairs.and_then(|pairs| replies::text(replies::field(&pairs, name))).ok())
     }
 
+    /// Changes a master's setting. The inner error is the master's reply.
+    pub(crate) async fn set_setting(
+        &mut self,
+        master: usize,
+        name: &str,
+        value: &str,
+    ) -> Result<Parsed<()>> {
+        let reply = self.query(master, &["CONFIG", "SET", name, value].map(str::as_bytes)).await?;
+        Ok(replies::no_error(reply).map(drop))
+    }
+
+    /// Writes a master's settings to its configuration file. The inner error is the master's reply.
+    pub(crate) async fn save_settings(&mut self, master: usize) -> Result<Parsed<()>> {
+        Ok(replies::no_error(self.query(master, &[b"CONFIG", b"REWRITE"]).await?).map(drop))
+    }
+
+    pub(crate) async fn has_config_file(&mut self, master: usize) -> Result<bool> {
+        let info = Info(self.get(master, &[b"INFO", b"server"], replies::text).await?);
+        Ok(info.values("config_file").any(|path| !path.is_empty()))
+    }
+
     pub(crate) async fn info(&mut self, section: &str) -> Result<Info> {
         let mut text = String::new();
         for master in 0..self.connections.len() {
@@ -316,13 +367,18 @@ impl<'a> Server<'a> {
         Ok(())
     }
 
-    /// Calls `found` for each key in the selected database, possibly more than once.
-    pub(crate) async fn scan(&mut self, pattern: &str, found: &mut dyn FnMut(&[u8])) -> Result<()> {
+    /// Calls `found` for each key in the selected database, possibly more than once. `filter` holds
+    /// the options of `SCAN`, such as `MATCH pattern`.
+    pub(crate) async fn scan(
+        &mut self,
+        filter: &[&str],
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<()> {
         for master in 0..self.connections.len() {
             let mut next = Some(Bytes::from("0"));
             while let Some(cursor) = next {
-                let words =
-                    [&b"SCAN"[..], &cursor, b"COUNT", b"2000", b"MATCH", pattern.as_bytes()];
+                let mut words = vec![&b"SCAN"[..], &cursor, b"COUNT", b"2000"];
+                words.extend(filter.iter().map(|word| word.as_bytes()));
                 let (cursor, names) = self.get(master, &words, replies::page).await?;
                 for name in names {
                     found(&name);

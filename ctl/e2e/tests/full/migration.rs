@@ -2,7 +2,10 @@
 //! `cargo xtask migrate` does the same with real job queues.
 
 mod assumptions;
+mod blocking;
 mod connections;
+mod keyspace_events;
+mod losses;
 mod memory;
 mod races;
 mod reporting;
@@ -12,6 +15,7 @@ use std::fs;
 
 use test_support::wait::blocking::eventually;
 
+use self::blocking::{is_blocked, unblock};
 use self::servers::{Cluster, INSTALLED, Redis};
 use crate::guides;
 use crate::inventory::paxosctl;
@@ -121,15 +125,23 @@ fn all_masters_of_a_redis_cluster_are_read_and_written() {
     other.call(
         "FUNCTION LOAD \"#!lua name=lib\\nredis.register_function('f', function() return 7 end)\"",
     );
-    following.cut_over().prints("compared 1000 keys");
+    let output = following.cut_over().prints("compared 1000 keys");
+    for master in [&one, &other] {
+        assert!(master.call("FLUSHALL").starts_with("NOREPLICAS"));
+    }
+    unblock(&output, None);
     assert_eq!(cluster.call("FCALL f 0"), "7");
 
     let digests = || [&one, &other].map(|master| master.call("DEBUG DIGEST"));
     let before = digests();
     one.call("FLUSHALL");
     other.call("FLUSHALL");
+    cluster.call("CONFIG SET notify-keyspace-events Ex");
     cluster.ctl(&["export", &other.url]).expect(0);
     assert_eq!(digests(), before);
+    for master in [&one, &other] {
+        assert_eq!(master.call("CONFIG GET notify-keyspace-events"), "notify-keyspace-events xE");
+    }
 }
 
 #[test]
@@ -151,15 +163,14 @@ fn guide_commands_import_and_export_despite_killing_paxosctl_and_the_leader() {
 
     let following = cluster.follow(&[&import[..], &["--yes", "--block-source"]].concat());
     redis.call("RPUSH jobs c");
-    following.cut_over().prints("`CONFIG SET min-replicas-to-write 0`");
+    following.cut_over().prints(" CONFIG SET min-replicas-to-write 0`");
     assert_eq!(cluster.call("DBSIZE\nLRANGE jobs 0 -1"), "2 b c");
-    assert!(redis.call("SET forgotten 1").starts_with("NOREPLICAS"));
+    assert!(is_blocked(&redis));
     cluster.ctl(&[&import[..], &["--yes"]].concat()).expect(7);
 
     let export = [line("paxosctl export redis://old --follow --delete"), vec!["--yes"]].concat();
     cluster.call("DEL kept");
-    cluster.ctl(&export).expect(4).prints("if an import blocked this server");
-    redis.call("CONFIG SET min-replicas-to-write 0");
+    unblock(&cluster.ctl(&export).expect(7).prints("an import blocked it"), None);
     let following = cluster.follow(&export);
     cluster.kill_leader();
     cluster.call("RPUSH jobs d\nSET new 1");
@@ -168,24 +179,23 @@ fn guide_commands_import_and_export_despite_killing_paxosctl_and_the_leader() {
 }
 
 #[test]
-fn ineffective_write_block_and_early_worker_are_reported() {
-    let redis = Redis::start(INSTALLED, "--min-replicas-max-lag 0");
-    let (Some(redis), cluster) = (redis, Cluster::start(1)) else { return };
+fn early_worker_is_reported_and_the_next_run_restores_its_job() {
+    let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
     redis.call("RPUSH jobs a b");
-    let import = ["import", &redis.url, "--follow", "--block-source", "--yes"];
+    let import = ["import", &redis.url, "--follow", "--yes"];
     let following = cluster.follow(&import);
     cluster.call("LPOP jobs");
     following.end().expect(4).prints("the key \"jobs\" changed on the cluster");
-    let output = cluster.follow(&import).cut_over();
-    output.prints("so it still accepts them").never_prints("now rejects writes");
+    cluster.follow(&import).cut_over();
+    assert_eq!(cluster.call("LRANGE jobs 0 -1"), "a b");
 }
 
 #[test]
 fn write_after_the_cutover_is_reported() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
+    let import = ["import", &redis.url, "--follow", "--no-block-source", "--replace", "--watch=5m"];
     for write in ["XGROUP CREATE late g 0 MKSTREAM", "XGROUP SETID late g 1", "FLUSHALL"] {
-        let mut following =
-            cluster.follow(&["import", &redis.url, "--follow", "--replace", "--watch=5m"]);
+        let mut following = cluster.follow(&import);
         following.press_enter();
         following.until("Now start your programs");
         redis.call(write);

@@ -36,6 +36,14 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
                 "allow CLIENT TRACKING, or send it `CONFIG SET notify-keyspace-events KEA`. \
                  Otherwise, stop your applications first and omit --follow",
             ),
+        Failure::Rejected(obstacles) => {
+            let mut error = Error::new(Kind::Guard, format!("cannot migrate safely from {source}"));
+            for obstacle in obstacles {
+                error = error.because(sanitize_text(&obstacle.text)).and_hint(obstacle.remedy);
+            }
+            error
+        }
+        Failure::Cancelled => interrupted(),
         Failure::TargetHasKeys(count) => {
             Error::new(Kind::Guard, format!("{target} already has {}", pluralize(count, "key"))).hint(
                 "nothing was changed. `--replace` replaces the keys with the same name, and `--delete` also \
@@ -72,6 +80,10 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
             .because("stdin is closed")
             .hint("use a terminal, or keep stdin open and send a line when they have stopped"),
     }
+}
+
+pub(super) fn interrupted() -> Error {
+    Error::new(Kind::Interrupted, "stopped by Ctrl-C or --timeout")
 }
 
 /// Describes a failed or lost connection to `name`, which is the cluster or the Redis server.
@@ -115,9 +127,6 @@ fn rejection(name: &str, is_cluster: bool, reply: &str) -> Error {
         "OOM" => "the target needs more memory; `--dry-run` estimates how much",
         _ if is_cluster => STATUS_HINT,
         "NOAUTH" | "WRONGPASS" => "put its password in the environment variable REDISCLI_AUTH",
-        "NOREPLICAS" => {
-            "if an import blocked this server, send it `CONFIG SET min-replicas-to-write 0`"
-        }
         "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" => {
             "the Redis Cluster is being reconfigured; wait for its resharding or failover to \
              finish"

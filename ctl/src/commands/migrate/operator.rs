@@ -1,11 +1,13 @@
 //! Displays the progress of a migration, and prompts the user when the migration needs a decision.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use crate::migration::{Event, Operator};
 use api::format::{pluralize, sanitize_text, sanitize_word};
+use futures_util::future::LocalBoxFuture;
 
 use crate::error::Error;
 use crate::job::Context;
@@ -17,30 +19,23 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Terminal<'a> {
     context: &'a Context,
     verb: &'static str,
-    blocks_source: bool,
     watch: Duration,
     has_written: Cell<bool>,
     last_line_at: Cell<Instant>,
     /// Receives a message when the user presses Enter.
     enter: RefCell<Option<Receiver<()>>>,
-    /// For each server whose writes were blocked, a hint on how to unblock it.
-    undo_hints: RefCell<Vec<String>>,
+    /// For the address of each server that rejects writes, a hint on how to unblock it.
+    undo_hints: RefCell<BTreeMap<String, String>>,
     /// The error from the last confirmation prompt, if it was declined.
     prompt_error: RefCell<Option<Error>>,
     switched_at: Cell<Option<Instant>>,
 }
 
 impl<'a> Terminal<'a> {
-    pub(super) fn new(
-        context: &'a Context,
-        verb: &'static str,
-        blocks_source: bool,
-        watch: Duration,
-    ) -> Self {
+    pub(super) fn new(context: &'a Context, verb: &'static str, watch: Duration) -> Self {
         Terminal {
             context,
             verb,
-            blocks_source,
             watch,
             has_written: Cell::new(false),
             last_line_at: Cell::new(Instant::now()),
@@ -49,10 +44,6 @@ impl<'a> Terminal<'a> {
             prompt_error: RefCell::default(),
             switched_at: Cell::new(None),
         }
-    }
-
-    pub(super) fn has_switched(&self) -> bool {
-        self.switched_at.get().is_some()
     }
 
     pub(super) fn take_prompt_error(&self) -> Option<Error> {
@@ -67,7 +58,7 @@ impl<'a> Terminal<'a> {
                  command again",
             );
         }
-        self.undo_hints.take().into_iter().fold(error, Error::and_hint)
+        self.undo_hints.take().into_values().fold(error, Error::and_hint)
     }
 
     fn log_if_due(&self, text: &str) {
@@ -124,13 +115,20 @@ impl Operator for Terminal<'_> {
             }
             Event::Blocked { address, undo } => {
                 let hint = format!(
-                    "{} now rejects writes; to undo this, send it `{undo}`",
+                    "{} now rejects writes; to undo this, run `{undo}`",
                     sanitize_word(address)
                 );
-                if !self.undo_hints.borrow().contains(&hint) {
-                    ui.hint(&hint);
-                    self.undo_hints.borrow_mut().push(hint);
+                if self.undo_hints.borrow_mut().insert(address.to_owned(), hint.clone()).is_none() {
+                    ui.hint(hint);
                 }
+            }
+            Event::Unblocked { address } => {
+                self.undo_hints.borrow_mut().remove(address);
+                ui.say_wrapped(format!("==> {} accepts writes again", sanitize_word(address)));
+            }
+            Event::KeyspaceEventsCopied { flags } => {
+                let flags = sanitize_text(flags);
+                ui.say_wrapped(format!("added {flags} to notify-keyspace-events on the target"));
             }
             Event::FinalCheck => self.log("checking that no client is writing"),
             Event::StartApplications { skipped } => {
@@ -170,23 +168,6 @@ impl Operator for Terminal<'_> {
         self.prompt_error.borrow().is_none()
     }
 
-    /// Returns whether the source should reject writes after the cutover (when applications switch
-    /// to the target). If only some keys are migrated, there is no prompt, and `--block-source`
-    /// alone decides.
-    fn wants_source_blocked(&self, is_partial: bool) -> bool {
-        if is_partial {
-            if self.blocks_source {
-                self.context.ui.warn(
-                    "--block-source will also block writes to the keys that are not migrated",
-                );
-            }
-            return self.blocks_source;
-        }
-        let question = "Block writes on the source at cutover, so that any client still using it \
-                        gets errors instead of losing data?";
-        self.blocks_source || self.context.ui.offer(question)
-    }
-
     /// Returns whether the user has pressed Enter, or `None` if stdin cannot provide an answer.
     fn has_stopped_applications(&self) -> Option<bool> {
         match self.enter.borrow().as_ref()?.try_recv() {
@@ -205,5 +186,14 @@ impl Operator for Terminal<'_> {
     fn wants_to_watch(&self) -> bool {
         !self.context.interrupt.is_requested()
             && self.switched_at.get().is_some_and(|at| at.elapsed() < self.watch)
+    }
+
+    fn cancelled(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            self.context.interrupt.requested().await;
+            if self.switched_at.get().is_some() {
+                std::future::pending().await
+            }
+        })
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use crate::migration::Endpoint;
 use deploy::artifacts::certificates::ExternalTls;
+use deploy::remote::ssh::quote;
 
 use crate::cluster::discovery;
 use crate::error::{Error, Result};
@@ -41,6 +42,25 @@ pub(super) struct TlsOptions {
     /// Accept any certificate. An attacker on the network can then read the password and the data.
     #[arg(long, help_heading = HEADING)]
     insecure: bool,
+}
+
+impl TlsOptions {
+    /// Returns the same options as shell words for redis-cli, which needs no `--any-name`.
+    fn for_cli(&self) -> Vec<String> {
+        let mut words = vec!["--tls".to_owned()];
+        let key = self.key.as_ref().or(self.cert.as_ref());
+        for (name, path) in [
+            ("cacert", self.cacert.as_ref()),
+            ("cacertdir", self.cacertdir.as_ref()),
+            ("cert", self.cert.as_ref()),
+            ("key", key),
+        ] {
+            words.extend(path.map(|it| format!("--{name} {}", quote(&it.to_string_lossy()))));
+        }
+        words.extend(self.sni.as_ref().map(|name| format!("--sni {}", quote(name))));
+        words.extend(self.insecure.then(|| "--insecure".to_owned()));
+        words
+    }
 }
 
 pub(super) fn password_from_env() -> Option<Vec<u8>> {
@@ -138,6 +158,8 @@ impl Url {
             checks_issuer: !options.insecure,
         };
         let database_suffix = database.map(|number| format!("/{number}")).unwrap_or_default();
+        let mut cli_options = if uses_tls { options.for_cli() } else { Vec::new() };
+        cli_options.extend(user.as_ref().map(|name| format!("--user {}", quote(name))));
         let auth_args = match discovery::credentials_for(&address).filter(|_| user.is_none()) {
             Some((user, password)) => vec![user.into(), password.into()],
             None => user.map(String::into_bytes).into_iter().chain(password_from_env()).collect(),
@@ -148,6 +170,7 @@ impl Url {
             tls: if uses_tls { Some(tls_settings.client_config()?) } else { None },
             tls_name: options.sni.clone(),
             auth_args,
+            cli_options,
             database,
         })
     }

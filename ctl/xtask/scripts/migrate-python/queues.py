@@ -17,9 +17,9 @@ def migrate_in_and_out(setup, name, jobs):
         closing(Application(setup.directory)) as application,
     ):
 
-        def migrate(verb, option, source, target):
+        def migrate(verb, source, target, *options):
             print(f"  {verb}")
-            arguments = [verb, old.url, option]
+            arguments = [verb, old.url, *options]
             marks = Marks(verb, source, target)
             application.start(source)
             with Tool(cluster, arguments, setup.directory / f"{verb}-killed.log") as tool:
@@ -42,9 +42,11 @@ def migrate_in_and_out(setup, name, jobs):
 
         print(f"{old.version()}, with a backlog of {jobs} jobs per library")
         application.fill(old, jobs)
-        migrate("import", "--block-source", old, cluster)
+        migrate("import", old, cluster)
+        if old.accepts_writes():
+            raise Failure("the import did not block writes on the old server")
         old.client.config_set("min-replicas-to-write", 0)
-        migrate("export", "--delete", cluster, old)
+        migrate("export", cluster, old, "--delete")
         if old.client.keys("mark:*"):
             raise Failure("the export left behind keys that were deleted in the cluster")
         application.drain(old)

@@ -49,6 +49,13 @@ class Server:
             return False
         return True
 
+    def accepts_writes(self):
+        try:
+            self.client.delete("absent")
+        except redis.ResponseError:
+            return False
+        return True
+
     def version(self):
         info = self.client.info("server")
         return f"Valkey {info['valkey_version']}" if "valkey_version" in info else f"Redis {info['redis_version']}"

@@ -40,6 +40,11 @@ async fn replica_is_a_valid_source_only_while_connected_and_without_a_cutover() 
         (pair.plan.existing, pair.plan.follows) = (ExistingKeys::Replace, true);
         assert!(problems(&pair).await.contains("it is a replica"));
         (pair.plan.existing, pair.plan.follows) = (existing, false);
+        pair.plan.accepted.replication_lag = false;
+        assert!(problems(&pair).await.contains("--allow-replica"));
+        let result = pair.run("", &pair.source, "").await;
+        assert!(matches!(result, Err(Error::Rejected(_))), "{result:?}");
+        pair.plan.accepted.replication_lag = true;
         let summary = pair.run("", &pair.source, "").await.unwrap();
         assert!(summary.left_behind.concat().contains("the source is a replica"));
         assert_unfit(pair.run(step, &pair.source, lines).await, why);
@@ -157,7 +162,7 @@ async fn worker_blocked_on_the_target_is_detected_even_if_the_source_changes_too
 async fn everything_not_copied_is_listed_even_if_it_appears_during_the_migration() {
     let Some(mut pair) = Pair::start() else { return };
     pair.fill();
-    pair.source.call("MSET paxosctl:move unfinished paxosctl:moved 1\nSCRIPT LOAD return");
+    pair.source.call("SET paxosctl:moved 1\nSCRIPT LOAD return");
     pair.plan.pattern = Some("[aps]*".to_owned());
     (pair.plan.source.database, pair.plan.target.database) = (Some(0), Some(0));
     let steps = RefCell::new(String::new());
@@ -174,7 +179,6 @@ async fn everything_not_copied_is_listed_even_if_it_appears_during_the_migration
     for words in [
         "databases are not copied: 4",
         "do not match [aps]*",
-        "\"paxosctl:move\" is not copied",
         "consumer idle times",
         "function libraries are not copied: lib",
         "cached scripts",

@@ -2,8 +2,12 @@
 //! in-process, between two Redis servers.
 
 use std::cell::RefCell;
+use std::pin::Pin;
 
-use ctl::migration::{self, Endpoint, Error, Event, ExistingKeys, Operator, Plan, Summary};
+use ctl::migration::{
+    self, AcceptedLosses, BlockSource, Endpoint, Error, Event, ExistingKeys, Operator, Plan,
+    Summary,
+};
 
 use super::servers::{INSTALLED, Redis};
 
@@ -15,6 +19,7 @@ impl Operator for Script<'_> {
     fn notify(&self, event: Event<'_>) {
         match event {
             Event::Progress { phase, done: 0, .. } => self.0(phase),
+            Event::Blocked { .. } => self.0("blocked"),
             Event::FinalCheck => self.0("check"),
             Event::Warning(text) => self.0(text),
             _ => {}
@@ -25,10 +30,6 @@ impl Operator for Script<'_> {
         false
     }
 
-    fn wants_source_blocked(&self, _: bool) -> bool {
-        false
-    }
-
     fn has_stopped_applications(&self) -> Option<bool> {
         self.0("stop");
         Some(true)
@@ -36,6 +37,10 @@ impl Operator for Script<'_> {
 
     fn wants_to_watch(&self) -> bool {
         false
+    }
+
+    fn cancelled(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(std::future::pending())
     }
 }
 
@@ -58,6 +63,7 @@ impl Pair {
             tls: None,
             tls_name: None,
             auth_args: Vec::new(),
+            cli_options: Vec::new(),
             database: None,
         };
         let plan = Plan {
@@ -67,6 +73,9 @@ impl Pair {
             existing: ExistingKeys::Refuse,
             skips_unsupported: false,
             follows: true,
+            block: BlockSource::Never,
+            copies_keyspace_events: true,
+            accepted: AcceptedLosses::default(),
         };
         Some(Pair { source, target, plan })
     }
@@ -194,7 +203,7 @@ async fn application_that_is_still_running_is_detected_and_its_write_is_copied()
         migration::run(&pair.plan, &Script(&script)).await.unwrap();
         let steps = steps.take();
         assert!(
-            steps.ends_with(&format!("still writing to the key {key:?}. stop. check. ")),
+            steps.contains(&format!("still writing to the key {key:?}. stop. check. the source")),
             "{steps}"
         );
         pair.assert_equal(write);

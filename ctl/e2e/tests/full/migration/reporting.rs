@@ -118,18 +118,21 @@ fn forward_requests(mut client: TcpStream, mut server: TcpStream) -> io::Result<
 }
 
 #[test]
-fn source_newer_than_the_tested_versions_is_reported() {
+fn source_newer_than_the_tested_versions_is_rejected_unless_allowed() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
     let url = newer_server(redis.address);
     let import = |version: &str, option| {
         redis.call(&format!("SET version \"{version}\""));
-        cluster.ctl(&["import", &url, option]).expect(0)
+        cluster.ctl(&["import", &url, option])
     };
     let valkey = |version| format!(r"redis_version:7.2.4\r\nvalkey_version:{version}");
-    import("redis_version:8.8.9", "--dry-run").never_prints("only tested");
-    import(&valkey("9.1.3"), "--dry-run").never_prints("only tested");
-    import(&valkey("10.0.0"), "--dry-run").prints("Valkey 10.0.0, but migration is only tested");
-    import("redis_version:8.12.0", "--yes").prints("Redis 8.12.0, but migration is only tested");
+    import("redis_version:8.8.9", "--dry-run").expect(0).never_prints("only tested");
+    import(&valkey("9.1.3"), "--dry-run").expect(0).never_prints("only tested");
+    import(&valkey("10.0.0"), "--dry-run").expect(7).prints("Valkey 10.0.0, but migration is only");
+    import("redis_version:8.12.0", "--yes").expect(7).prints("--allow-newer-source");
+    assert_eq!(cluster.call("DBSIZE"), "0");
+    let output = import("redis_version:8.12.0", "--allow-newer-source").expect(0);
+    output.prints("Redis 8.12.0, but migration is only tested");
 }
 
 #[test]
@@ -138,8 +141,10 @@ fn set_whose_members_expire_is_not_copied_without_their_deadlines() {
     let url = newer_server(redis.address);
     redis.call("SET version redis_version:8.12.0\nSADD plain a b\nSADD bans a brief");
     let reason = "\"bans\": the target does not support set member expiry";
-    cluster.ctl(&["import", &url]).expect(2).prints(reason);
-    cluster.ctl(&["import", &url, "--dry-run"]).expect(7).prints(reason);
-    cluster.ctl(&["import", &url, "--skip-unsupported", "--yes"]).expect(0).prints(reason);
+    let import =
+        |more: &[&str]| cluster.ctl(&[&["import", &url, "--allow-newer-source"], more].concat());
+    import(&[]).expect(2).prints(reason);
+    import(&["--dry-run"]).expect(7).prints(reason);
+    import(&["--skip-unsupported", "--yes"]).expect(0).prints(reason);
     assert_eq!(cluster.call("SCARD plain\nEXISTS bans"), "2 0");
 }

@@ -1,5 +1,6 @@
 //! The two sides of a migration: a real Redis or Valkey server, and a `paxosctl run` cluster.
 
+use std::fs;
 use std::io::{Seek, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -19,6 +20,7 @@ use e2e::local_cluster::unique_address;
 /// The system's Redis, which is 7.0 on Debian 12. Other names refer to the servers that
 /// `ctl/xtask/scripts/servers` installs.
 pub(crate) const INSTALLED: &str = "redis-server";
+const CONFIG_FILE: &str = "redis.conf";
 
 /// Sends one command per line. Returns the words of all replies, joined by spaces.
 fn call(address: SocketAddr, lines: &str) -> String {
@@ -32,7 +34,7 @@ fn call(address: SocketAddr, lines: &str) -> String {
 }
 
 pub(crate) struct Redis {
-    _process: ChildProcess,
+    process: ChildProcess,
     pub(crate) address: SocketAddr,
     pub(crate) url: String,
     pub(crate) directory: TempDir,
@@ -41,12 +43,37 @@ pub(crate) struct Redis {
 impl Redis {
     /// Returns `None` if this server is not installed.
     pub(crate) fn start(name: &str, options: &str) -> Option<Redis> {
+        Redis::start_in(TempDir::new().unwrap(), name, options)
+    }
+
+    /// Starts the system's Redis with a configuration file that contains `lines`.
+    pub(super) fn with_file(lines: &str) -> Option<Redis> {
+        let directory = TempDir::new().unwrap();
+        fs::write(directory.path().join(CONFIG_FILE), format!("{lines}\n")).unwrap();
+        Redis::start_in(directory, INSTALLED, "")
+    }
+
+    /// Kills a server from [`Redis::with_file`], and starts it with nothing but its file. That file
+    /// has the server's address only after a `CONFIG REWRITE`.
+    pub(super) fn restart(&mut self) {
+        let file = fs::read_to_string(self.directory.path().join(CONFIG_FILE)).unwrap();
+        assert!(file.contains(&format!("bind {}", self.address.ip())), "not saved: {file}");
+        self.process.0.kill().and_then(|()| self.process.0.wait()).unwrap();
+        let mut server = Command::new(INSTALLED);
+        server.arg(CONFIG_FILE).current_dir(&self.directory).stdout(Stdio::null());
+        self.process = spawn_child(server).unwrap();
+        eventually("Redis accepts connections", || TcpStream::connect(self.address).ok());
+    }
+
+    fn start_in(directory: TempDir, name: &str, options: &str) -> Option<Redis> {
         let mut server = match name {
             INSTALLED => Command::new(name),
             _ => Command::new(checkout().join(format!("target/servers/{name}/bin/redis-server"))),
         };
-        let (address, directory) =
-            (SocketAddr::new(unique_address(), 7379), TempDir::new().unwrap());
+        if directory.path().join(CONFIG_FILE).exists() {
+            server.arg(CONFIG_FILE);
+        }
+        let address = SocketAddr::new(unique_address(), 7379);
         let ip = address.ip();
         let options = format!(
             "--bind {ip} --cluster-announce-ip {ip} --port 7379 --cluster-port 7380 --protected-mode no \
@@ -61,7 +88,7 @@ impl Redis {
             return None;
         };
         eventually("Redis accepts connections", || TcpStream::connect(address).ok());
-        Some(Redis { _process: process, address, url: format!("redis://{address}"), directory })
+        Some(Redis { process, address, url: format!("redis://{address}"), directory })
     }
 
     pub(crate) fn call(&self, lines: &str) -> String {
@@ -107,13 +134,8 @@ impl Cluster {
         CommandOutput::of(self.command(words).output().unwrap())
     }
 
-    /// Starts a command with `--follow`, and waits until it is ready for the cutover.
     pub(super) fn follow(&self, words: &[&str]) -> Following {
-        let mut command = self.command(words);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut following = Following(spawn_child(command).unwrap());
-        following.until("stop your programs");
-        following
+        Following::start(self.command(words))
     }
 
     pub(super) fn kill_leader(&self) {
@@ -128,6 +150,14 @@ impl Cluster {
 pub(super) struct Following(ChildProcess);
 
 impl Following {
+    /// Starts a command with `--follow`, and waits until it is ready for the cutover.
+    pub(super) fn start(mut command: Command) -> Following {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut following = Following(spawn_child(command).unwrap());
+        following.until("stop your programs");
+        following
+    }
+
     pub(super) fn until(&mut self, text: &str) -> String {
         read_until(self.0.0.stderr.as_mut().unwrap(), text)
     }
@@ -142,9 +172,13 @@ impl Following {
         self.press_enter();
         let earlier = self.until(" your programs");
         assert!(earlier.ends_with("start your programs"), "{earlier}");
-        kill_process(Pid::from_child(&self.0.0), Signal::INT).unwrap();
-        let output = self.end().expect(0);
+        let output = self.interrupt().expect(0);
         CommandOutput { stderr: earlier + &output.stderr, ..output }
+    }
+
+    pub(super) fn interrupt(self) -> CommandOutput {
+        kill_process(Pid::from_child(&self.0.0), Signal::INT).unwrap();
+        self.end()
     }
 
     pub(super) fn end(mut self) -> CommandOutput {
