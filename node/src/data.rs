@@ -47,6 +47,7 @@ mod pubsub;
 mod reads;
 mod reply_cache;
 mod requests;
+mod roll_call;
 mod route;
 mod tasks;
 mod tracking;
@@ -74,6 +75,7 @@ use self::pubsub::PubSub;
 pub use self::pubsub::PubSubCounts;
 use self::reads::{PendingReads, ReadPath, Wait};
 use self::reply_cache::ReplyCache;
+use self::roll_call::RollCall;
 pub use self::tasks::{BackgroundTask, FinishedTask};
 use self::tracking::Trackers;
 pub use self::users::Deferred;
@@ -157,6 +159,7 @@ pub struct Data {
     pub counts: Counters,
     reply_cache: ReplyCache,
     monitors: Monitors,
+    roll_call: RollCall,
     write_logging: WriteLogging,
     blocking: Blocking,
     pubsub: PubSub,
@@ -205,6 +208,7 @@ impl Data {
             counts: Counters::default(),
             reply_cache: ReplyCache::default(),
             monitors: Monitors::default(),
+            roll_call: RollCall::default(),
             write_logging: WriteLogging::default(),
             blocking: Blocking::default(),
             pubsub: PubSub::new(memory::ring_bytes_max(&behaviour) as usize),
@@ -238,6 +242,7 @@ impl Data {
         if client.is_reading() {
             self.reads.forget(id);
         }
+        self.roll_call.remove(id);
         self.blocking.remove_waiter(id);
         self.background.cancel(|ticket| ticket.id.client_id == id);
         self.trackers.update(&mut self.clients.table, id);
@@ -470,7 +475,7 @@ impl Data {
 
     /// How long blocked clients and subscribers stay connected to a node that cannot serve. This is
     /// long enough for leadership to move to a node that can reach all the others.
-    fn listener_timeout_us(&self) -> u64 {
+    pub fn listener_timeout_us(&self) -> u64 {
         const TIMEOUT_MS_MIN: u64 = 5_000;
         self.behaviour.hold_ms.max(TIMEOUT_MS_MIN) * 1_000
     }

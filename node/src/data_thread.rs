@@ -2,6 +2,7 @@
 //! task that submits its requests. One iteration handles all requests that have arrived, and
 //! coalesces the writes to each socket to save system calls.
 
+mod absence;
 pub mod connection;
 mod connection_scheduler;
 mod connections;
@@ -23,6 +24,7 @@ use config::Behaviour;
 use monitoring::metrics as table;
 use paxos::NodeId;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
@@ -67,6 +69,8 @@ pub struct DataThread {
     stopping_since_us: Option<u64>,
     /// The node that was leader when this node was last able to serve.
     announced_leader: Option<NodeId>,
+    /// The start of the last absence after which the direct clients were closed.
+    handled_absence: Option<Instant>,
 }
 
 pub struct Handle {
@@ -119,6 +123,7 @@ impl Handle {
             publish_us: None,
             stopping_since_us: None,
             announced_leader: None,
+            handled_absence: None,
         };
         Rc::new(Handle { thread: RefCell::new(thread), mailboxes, scheduler: Default::default() })
     }
@@ -183,6 +188,7 @@ impl DataThread {
     fn iterate(&mut self, mailboxes: &Mailboxes) -> u64 {
         mailboxes.to_data().merge_into(&mut self.inbox);
         let now = clock::now();
+        self.close_clients_after_absence();
         self.enforce_memory_limit(now);
         let has_scripts = self.data.has_scripts_on_copies();
         if self.copy_guard.must_abort_scripts(now.mono_us, has_scripts, memory::left_bytes) {
@@ -232,6 +238,7 @@ impl DataThread {
     fn publish_metrics(&mut self) {
         self.publish_us = None;
         self.data.profile.is_consensus_hung = self.latest_status.check_age().is_err();
+        self.update_peers_in_profile();
         let plain_count = match self.tls {
             Some(_) => self.connections.plaintext_clients().count(),
             None => self.connections.sockets.len(),

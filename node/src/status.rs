@@ -4,3 +4,4 @@ pub(crate) mod backup_files;
 pub mod http;
 pub mod logging;
 pub mod metrics;
+pub mod presence;

@@ -461,6 +461,9 @@ impl EventLoop {
             self.report.connection_failed(address, self.gateway.is_heartbeat(socket), error);
         }
         self.remove(socket);
+        if error.kind() == ErrorKind::ConnectionRefused {
+            self.gateway.on_refusal(socket);
+        }
         self.gateway.on_error(self.now_us, socket, &certificate::explain_io(error));
     }
 

@@ -9,6 +9,8 @@
 //! also closes a connection that sends a write outside a [`Chunk`], and executes neither that write
 //! nor anything after it.
 
+mod census;
+
 use std::net::SocketAddr;
 use std::ops::Range;
 
@@ -16,6 +18,7 @@ use borsh::io::{self, Read, Write};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 
+pub use self::census::{GatewayReport, MISSING_FIELD, Placement, Roster};
 use super::command::{Command, put_word};
 
 /// The name of the command that carries a [`Request`] as its only argument.
@@ -27,7 +30,7 @@ pub const VERSION: u16 = 1;
 /// The client name of a shared upstream connection, shown to operators. Nodes of release 0.2 also
 /// use this name to recognize such a connection, because they predate [`UpstreamKind`].
 pub const SHARED_UPSTREAM_NAME: &str = "gateway-shared";
-/// The client name of a connection that carries a single command, such as `CLIENT LIST`, to a node
+/// The client name of a connection that carries commands such as `CLIENT LIST` to a node
 /// other than the client's own.
 pub const BROADCAST_NAME: &str = "gateway-broadcast";
 /// The shortest timeout that a client is expected to have. A client that disconnects sooner than
@@ -165,8 +168,8 @@ impl BorshDeserialize for UpstreamKind {
 }
 
 /// A request from the gateway itself, as opposed to a client command. `MULTI`, subscriptions,
-/// `CLIENT REPLY`, `CLIENT CACHING` and command permissions do not apply to it. `Open`, `Settle`
-/// and `Resume` require authentication, and can fail with an error in a [`Frame::Reply`].
+/// `CLIENT REPLY`, `CLIENT CACHING` and command permissions do not apply to it. `Open`, `Settle`,
+/// `Resume` and `RollCall` require authentication, and can fail with an error in a [`Frame::Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
     /// The heartbeat, sent on a dedicated connection. The reply is [`Frame::Status`].
@@ -206,6 +209,17 @@ pub enum Request {
     /// [`Frame::Reply`] that belongs to no command. The gateway then resends the commands without
     /// using this request. Requires [`Capabilities::BLOCKS`].
     Blocks(Chunk),
+    /// Sent on the heartbeat connection whenever the placement changes. There is no reply. Requires
+    /// [`Status::roster`].
+    Report(Placement),
+    /// Asks for the last report of every gateway. The reply is [`Frame::RollCall`]. Requires
+    /// [`Status::roster`].
+    RollCall,
+    /// How long the client was connected to the gateway before this connection was opened, for
+    /// `CLIENT KILL MAXAGE`. There is no reply. Requires [`Status::roster`].
+    Age {
+        ms: u64,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -235,6 +249,9 @@ pub struct Status {
     /// unless the request set `with_commands`.
     #[borsh(skip)]
     pub pops: Vec<String>,
+    /// `None` on nodes of release 0.4.
+    #[borsh(skip)]
+    pub roster: Option<Roster>,
 }
 
 /// Which optional requests a node supports within the same protocol [`VERSION`]. A higher value
@@ -256,8 +273,9 @@ impl Status {
     /// them.
     fn encode(&self) -> Vec<u8> {
         let mut bytes = encode(self);
-        if self.capabilities != Capabilities::default() {
+        if self.capabilities != Capabilities::default() || self.roster.is_some() {
             bytes.extend(encode(&(&self.shareable, self.capabilities.0, &self.pops)));
+            bytes.extend(self.roster.iter().flat_map(encode));
         } else if !self.shareable.is_empty() {
             bytes.extend(encode(&self.shareable));
         }
@@ -272,6 +290,9 @@ impl Status {
         if !body.is_empty() {
             status.capabilities = Capabilities(decode(&mut body)?);
             status.pops = decode(&mut body)?;
+        }
+        if !body.is_empty() {
+            status.roster = Some(decode(&mut body)?);
         }
         Some(status)
     }
@@ -306,6 +327,7 @@ pub enum Frame<'a> {
     /// must not be rerouted.
     Close,
     Status(Box<Status>),
+    RollCall(Vec<GatewayReport>),
     /// A RESP error line without a frame header, sent by a server that rejects the connection.
     Rejection(&'a [u8]),
 }
@@ -323,6 +345,7 @@ pub mod kind {
     pub const POSITION: u8 = b'P';
     pub const CLOSE: u8 = b'C';
     pub const STATUS: u8 = b'A';
+    pub const ROLL_CALL: u8 = b'G';
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -415,6 +438,7 @@ impl<'a> Frame<'a> {
             Frame::Position(position) => (kind::POSITION, encode(position), b""),
             Frame::Close => (kind::CLOSE, Vec::new(), b""),
             Frame::Status(status) => (kind::STATUS, status.encode(), b""),
+            Frame::RollCall(reports) => (kind::ROLL_CALL, encode(reports), b""),
             Frame::Rejection(line) => return out.put_slice(line),
         };
         out.put_slice(&header(kind, head.len() + rest.len()));
@@ -439,6 +463,7 @@ impl<'a> Frame<'a> {
             kind::POSITION => |mut body| decode(&mut body).map(Frame::Position),
             kind::CLOSE => |_| Some(Frame::Close),
             kind::STATUS => |body| Status::decode(body).map(Frame::Status),
+            kind::ROLL_CALL => |mut body| decode(&mut body).map(Frame::RollCall),
             b'-' => return Frame::take_rejection(input),
             _ => return Err(InvalidFrame),
         };
@@ -463,60 +488,4 @@ fn decode<T: BorshDeserialize>(body: &mut &[u8]) -> Option<T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::CommandBuf;
-
-    #[test]
-    fn frame_is_read_only_when_it_is_complete() {
-        let (position, pop) = (Position { slot: 7, index: 2 }, CommandBuf::of(["BLPOP", "k", "0"]));
-        for frame in [
-            Frame::Reply(b""),
-            Frame::Executed(b"+OK\r\n"),
-            Frame::End,
-            Frame::Unknown,
-            Frame::Postponed,
-            Frame::Blocked(pop.as_command()),
-            Frame::Push(b"+line\r\n"),
-            Frame::Message(position, b"text"),
-            Frame::Position(position),
-            Frame::Close,
-            Frame::Status(Box::default()),
-            Frame::Status(Box::new(Status { shareable: vec!["get".into()], ..Status::default() })),
-            Frame::Status(Box::new(Status {
-                capabilities: Capabilities::BLOCKS,
-                pops: vec!["brpop".into()],
-                ..Status::default()
-            })),
-            Frame::Rejection(b"-ERR no\r\n"),
-        ] {
-            let mut bytes = Vec::new();
-            frame.put(&mut bytes);
-            for cut in 0..bytes.len() {
-                assert_eq!(Frame::take(&mut &bytes[..cut]), Ok(None), "{frame:?}");
-            }
-            let mut input = &bytes[..];
-            assert_eq!((Frame::take(&mut input), input.len()), (Ok(Some(frame)), 0));
-        }
-    }
-
-    #[test]
-    fn client_on_loopback_is_shown_with_the_ip_of_its_gateway() {
-        for (seen, shown) in [
-            ("127.0.0.1:7", "10.0.0.5:7"),
-            ("[::1]:7", "10.0.0.5:7"),
-            ("[::ffff:127.0.0.1]:7", "10.0.0.5:7"),
-            ("10.0.0.9:7", "10.0.0.9:7"),
-        ] {
-            let address = UpstreamKind::Own(seen.parse().ok()).client_address("10.0.0.5:4711");
-            assert_eq!(address.as_deref(), Some(shown));
-        }
-    }
-
-    #[test]
-    fn greeting_from_another_protocol_is_rejected_immediately() {
-        for greeting in ["HTTP/1.1 400", "SSH-2.0", "+OK\r\n", "\x15\x03\x03"] {
-            assert_eq!(Frame::take(&mut greeting.as_bytes()), Err(InvalidFrame));
-        }
-    }
-}
+mod tests;

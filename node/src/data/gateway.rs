@@ -7,7 +7,7 @@
 use rules::rule;
 use store::apply::SessionAction;
 use store::commands;
-use store::resp::gateway::{Capabilities, Request, Resumption, Status, VERSION};
+use store::resp::gateway::{Capabilities, Frame, Request, Resumption, Roster, Status, VERSION};
 use store::resp::{Command, Reply, longer_than};
 
 use super::Data;
@@ -33,6 +33,10 @@ pub struct Profile {
     pub is_open: bool,
     /// Whether the consensus thread is hung, which makes its last status meaningless.
     pub is_consensus_hung: bool,
+    /// See [`Roster::connected`].
+    pub connected_peers: Vec<u32>,
+    /// See [`Roster::absent`].
+    pub absent_peers: Vec<u32>,
 }
 
 impl Data {
@@ -54,8 +58,12 @@ impl Data {
                 self.reject_gateway(id, &reason);
             }
             Request::Status { with_commands, .. } => {
+                self.roll_call.note_heartbeat(id, &self.clients.table);
                 let status = self.status(with_commands);
                 self.clients.reply_to_heartbeat(id, status);
+            }
+            Request::Report(placement) if client.is_heartbeat => {
+                self.roll_call.note_placement(id, &placement, self.clients.table.now_us);
             }
             Request::Upstream { cluster_uuid, kind, .. } if client.is_new() => {
                 if rule!(UpstreamNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {
@@ -65,7 +73,11 @@ impl Data {
             }
             _ if !client.connection.is_upstream() => self.reject(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.mark_watch_failed(id),
+            Request::Age { ms } => {
+                client.connection.opened_ms = client.connection.opened_ms.saturating_sub(ms);
+            }
             Request::Open(_)
+            | Request::RollCall
             | Request::Settle(_)
             | Request::SettlePart { .. }
             | Request::Resume(_)
@@ -78,8 +90,14 @@ impl Data {
             Request::Resume(resumption) if !client.connection.is_subscriber() => {
                 self.begin_resume(id, resumption);
             }
-            Request::Upstream { .. } | Request::Resume(_) => {
+            Request::Upstream { .. } | Request::Resume(_) | Request::Report(_) => {
                 self.reject(id, &Reply::error(INVALID))
+            }
+            Request::RollCall => {
+                let frame = Frame::RollCall(self.roll_call.reports(&self.clients.table));
+                if let Some(id) = self.clients.add_internal_request(id, Op::Local, 0) {
+                    self.clients.complete_frame(id, &frame);
+                }
             }
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
@@ -94,6 +112,18 @@ impl Data {
                 client.settled_indexes = Some(indexes.start as usize..indexes.end as usize);
                 self.submit_session_action(id, SessionAction::Settle(chunk));
             }
+        }
+    }
+
+    /// Tells the gateways about the first direct client before that client gets a reply. They must
+    /// know about it even if this node stops responding before their next heartbeat.
+    pub(super) fn announce_direct_client(&mut self, now_us: u64) {
+        if self.roll_call.has_direct_clients() {
+            return;
+        }
+        for heartbeat in self.roll_call.note_direct_client(now_us) {
+            let status = self.status(false);
+            self.clients.reply_to_heartbeat(heartbeat, status);
         }
     }
 
@@ -123,8 +153,15 @@ impl Data {
     }
 
     fn status(&self, with_commands: bool) -> Status {
-        let Profile { cluster_uuid, cluster_name, node, is_open, is_consensus_hung } =
-            self.profile.clone();
+        let Profile {
+            cluster_uuid,
+            cluster_name,
+            node,
+            is_open,
+            is_consensus_hung,
+            connected_peers,
+            absent_peers,
+        } = self.profile.clone();
         let serves = self.consensus_status.service.is_ready() && !is_consensus_hung;
         Status {
             cluster_uuid,
@@ -142,6 +179,11 @@ impl Data {
                 _ => Capabilities::RELEASE_0_3,
             },
             pops: if with_commands { commands::pop_names() } else { Vec::new() },
+            roster: Some(Roster {
+                has_direct_clients: self.roll_call.has_direct_clients(),
+                connected: connected_peers,
+                absent: absent_peers,
+            }),
         }
     }
 }

@@ -21,18 +21,17 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
-        if self
-            .clients
-            .table
-            .get(id)
-            .is_some_and(|it| it.connection.is_upstream() && it.is_ending())
-        {
+        let upstream = self.clients.table.get(id).filter(|it| it.connection.is_upstream());
+        if upstream.is_some_and(Client::is_ending) {
             return None;
         }
         if command.name() == gateway::NAME {
             self.clients.set_time(now);
             self.handle_gateway_request(id, command);
             return None;
+        }
+        if upstream.is_none() {
+            self.announce_direct_client(now.mono_us);
         }
         self.process(now, id, command, rule!(RejectionWaitsForCurrentUsers, true))
     }

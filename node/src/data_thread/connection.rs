@@ -30,9 +30,9 @@ use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser};
 
 /// After the last reply, the node waits this long for the client to close the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Like `READ_BYTES`, for a gateway's heartbeat connection. Enough for one heartbeat in a TLS
-/// record.
-const HEARTBEAT_READ_BYTES: usize = 64;
+/// Like `READ_BYTES`, for a gateway's heartbeat connection. Enough for one heartbeat and one
+/// report in a TLS record.
+const HEARTBEAT_READ_BYTES: usize = 128;
 /// An unauthenticated client is disconnected after this long without a complete request. A Redis
 /// Sentinel client, which never authenticates, stays connected as long as it polls often enough or
 /// has a subscription.
@@ -263,15 +263,17 @@ impl<'a> ConnectionTask<'a> {
     }
 
     fn is_heartbeat(&self) -> bool {
-        self.handle.thread.borrow().connections.is_heartbeat(self.id)
+        let DataThread { data, connections, .. } = &*self.handle.thread.borrow();
+        match data.clients.table.get(self.id) {
+            Some(client) if !client.connection.is_unauthenticated() => client.is_heartbeat,
+            _ => connections.is_heartbeat(self.id),
+        }
     }
 
     async fn acquire_permit(&self, is_unauthenticated: bool) -> WorkPermit<'a> {
         let scheduler = &self.handle.scheduler;
         match is_unauthenticated {
-            true if self.is_heartbeat() => {
-                scheduler.enter_as_heartbeat(&self.next_heartbeat_at).await
-            }
+            _ if self.is_heartbeat() => scheduler.enter_as_heartbeat(&self.next_heartbeat_at).await,
             true if self.has_early_data => {
                 scheduler.enter_as_unauthenticated(&Default::default()).await
             }
@@ -401,6 +403,10 @@ pub(super) fn parse_requests(
     bytes: &[u8],
 ) -> bool {
     let mut thread = handle.thread.borrow_mut();
+    thread.close_clients_after_absence();
+    if thread.data.clients.table.get(id).is_none() {
+        return false;
+    }
     thread.data.clients.statistics.activity.totals.received_bytes += bytes.len() as u64;
     let had_buffered = !buffered.is_empty();
     if had_buffered {

@@ -6,7 +6,7 @@
 //! for at most one of them, even if thousands are busy. Together they get at most a quarter of the
 //! time. A client that goes on to authenticate earns its time back, so this share does not slow down
 //! a gateway that reconnects thousands of clients. Gateway heartbeats are unauthenticated too. They
-//! queue like authenticated clients, but get only a few short turns per second.
+//! bypass the queue, but get only a few short turns per second.
 //!
 //! Pipelining clients share a queue budget of [`PIPELINED_MAX`] requests, so a client that sends
 //! single requests waits for only a few pipelines, even if thousands have arrived.
@@ -68,6 +68,8 @@ pub(super) struct WorkPermit<'a> {
     /// when the client started running.
     unauthenticated_client: Option<(MutexGuard<'a, ()>, Instant)>,
     turn_max: Duration,
+    /// False for a heartbeat, which runs without the permit of [`ConnectionScheduler::permits`].
+    has_queued: bool,
 }
 
 impl Default for ConnectionScheduler {
@@ -90,7 +92,12 @@ impl ConnectionScheduler {
     pub(super) async fn enter(&self) -> WorkPermit<'_> {
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
         self.interval_ends_at.update(|end| end.or_else(|| Some(Instant::now() + INTERVAL)));
-        WorkPermit { scheduler: self, unauthenticated_client: None, turn_max: TURN_MAX }
+        WorkPermit {
+            scheduler: self,
+            unauthenticated_client: None,
+            turn_max: TURN_MAX,
+            has_queued: true,
+        }
     }
 
     /// Like `enter`, for an authenticated client that sent `last_requests` requests in its last
@@ -122,15 +129,20 @@ impl ConnectionScheduler {
         permit
     }
 
-    /// Like `enter`, for a gateway's heartbeats. Heartbeats must not queue behind the gateway's
-    /// upstream connections while these authenticate, or the gateway would suspect this node and
-    /// reroute its clients again. `next_at` is the earliest time of the next turn.
+    /// Like `enter`, for a gateway's heartbeats. They do not queue: behind a few dozen slow
+    /// commands, the gateway would take this node for failed and reroute its clients. `next_at` is
+    /// the earliest time of the next turn.
     pub(super) async fn enter_as_heartbeat(&self, next_at: &Cell<Instant>) -> WorkPermit<'_> {
         if next_at.get() > Instant::now() {
             sleep_until(next_at.get()).await;
         }
         next_at.set(Instant::now() + HEARTBEAT_PAUSE);
-        self.enter().await
+        WorkPermit {
+            scheduler: self,
+            unauthenticated_client: None,
+            turn_max: TURN_MAX,
+            has_queued: false,
+        }
     }
 
     /// Gives back the time that a client used before it authenticated. The refund is doubled to also
@@ -168,6 +180,9 @@ impl WorkPermit<'_> {
 
 impl Drop for WorkPermit<'_> {
     fn drop(&mut self) {
+        if !self.has_queued {
+            return;
+        }
         if let Some((_, began_at)) = self.unauthenticated_client {
             let (busy_time, credit) = (self.busy_time(), self.scheduler.credit.get());
             self.scheduler.credit.set(credit.saturating_sub(busy_time));

@@ -39,7 +39,7 @@ pub(super) struct ClientSocket {
     /// Requests and replies must go through this, never directly through `stream`.
     pub(super) transport: Transport,
     address: IpAddr,
-    opened_at: Instant,
+    pub(super) opened_at: Instant,
     /// Unauthenticated clients from the same address share the first lock, and those from the same
     /// network share the second. A client must hold both to queue in the scheduler, so that each
     /// address or network delays other clients' authentication by only one turn.

@@ -2,8 +2,8 @@
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{
-    Capabilities, Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status,
-    UpstreamKind, VERSION,
+    Capabilities, Chunk, ChunkId, Frame, GatewayReport, NAME, Placement, Position, Request,
+    Resumption, Roster, SessionId, Status, UpstreamKind, VERSION,
 };
 
 use super::golden;
@@ -48,6 +48,7 @@ fn gateway_protocol_keeps_its_format() {
         shareable: Vec::new(),
         capabilities: Capabilities::default(),
         pops: Vec::new(),
+        roster: None,
     };
     let pop = CommandBuf::of(["BLPOP", "k", "0"]);
     let mut today = Vec::new();
@@ -119,6 +120,34 @@ fn additions_of_release_0_3_keep_their_format() {
         (
             Frame::Status(Box::new(status)),
             format!("412d000000{}02010000000100000070", "00".repeat(35)),
+        ),
+    ] {
+        let mut bytes = Vec::new();
+        frame.put(&mut bytes);
+        assert_eq!(golden::hex(&bytes), hex);
+    }
+}
+
+#[test]
+fn messages_about_the_placement_of_clients_keep_their_format() {
+    let placement = Placement { nodes: vec![2], displaced_count: 3 };
+    for (request, hex) in [
+        (Request::Report(placement.clone()), "09010000000200000003000000"),
+        (Request::RollCall, "0a"),
+        (Request::Age { ms: 4 }, "0b0400000000000000"),
+    ] {
+        assert_eq!(golden::hex(&borsh::to_vec(&request).unwrap()), hex);
+    }
+    let roster = Roster { has_direct_clients: true, connected: vec![2], absent: vec![3] };
+    let report = GatewayReport { host: "h".into(), placement, is_trusted: true, is_silent: false };
+    for (frame, hex) in [
+        (
+            Frame::Status(Box::new(Status { roster: Some(roster), ..Status::default() })),
+            format!("4139000000{}0101000000020000000100000003000000", "00".repeat(40)),
+        ),
+        (
+            Frame::RollCall(vec![report]),
+            "47170000000100000001000000680100000002000000030000000100".to_owned(),
         ),
     ] {
         let mut bytes = Vec::new();

@@ -1,82 +1,76 @@
-//! Makes the commands about clients cover the whole cluster. A node knows only its own connections,
-//! and after a leader change, the clients of all gateways are spread over several nodes.
+//! Makes a command such as `CLIENT LIST` cover the whole cluster. A node knows only its own
+//! connections, and the clients of all gateways can be spread over several nodes.
 //!
-//! The gateway first sends the command to every other serving node, on short-lived connections with
-//! the client's credentials. It then sends the command on the client's own upstream connection, and
-//! merges the replies. That last reply decides the protocol, and whether the command has failed. A
-//! node that does not reply in time is left out.
+//! A *round* has three steps:
+//!
+//! 1. The *roll call* asks the caller's node where the clients of all gateways are. If the command
+//!    would miss some ([`Gap`]), the gateway starts again after the next tick.
+//! 2. The command goes to the other nodes, on connections with the caller's credentials.
+//! 3. The command goes to the caller's node, whose reply decides the protocol and whether the
+//!    command is valid. That node is the one that clients move to, and they leave a node only after
+//!    they have arrived there. A client that moves during the round is therefore not missed.
+//!
+//! If a gap is still open at the client's timeout, the last round runs anyway. The caller then gets
+//! an error that names the gap. No reply leaves this module without that check.
 
+mod kind;
 mod merge;
+mod pool;
 
-use resp::gateway::{BROADCAST_NAME, Frame, put_command};
+use resp::gateway::{BROADCAST_NAME, Frame, GatewayReport, put_command};
 use resp::{Command, CommandBuf};
 
-use crate::nodes::{NodeKey, Nodes};
+pub(crate) use self::kind::Kind;
+use self::pool::Key;
+pub(crate) use self::pool::Pool;
+use crate::nodes::{Census, Gap, NodeKey, Nodes};
 use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{State, is_error};
 
-/// Maximum time to wait for clients that are being rerouted, and thus registered on no node.
+/// Maximum time to wait for [`Nodes::is_settled`], which a single flapping connection can prevent.
 const SETTLE_TICKS_MAX: u64 = 12;
-/// Maximum time to wait for a node that still replies to heartbeats.
-const REPLY_TICKS_MAX: u64 = 10;
+/// Time that the nodes get for their replies, even after the client's timeout.
+const REPLY_TICKS: u64 = 10;
+/// Maximum time that `INFO` waits for the other nodes.
+const INFO_TICKS: u64 = 2;
+/// Maximum number of times that a command is sent to a node.
+const ROUNDS_MAX: u32 = 5;
+const NO_REPLY: &str = "did not reply";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    ClientList,
-    /// `CLIENT KILL` by address, user or type. It is repeated if a node fails meanwhile, because its
-    /// victims then move to a node that has already executed it.
-    Kill,
-    /// `CLIENT KILL ID` or `CLIENT UNBLOCK`. No node may receive it twice, and a rerouted client has
-    /// a new id anyway.
-    ById,
-    /// `INFO` with the `clients` section. It never waits for rerouted clients or for a spare
-    /// connection, because some libraries send it on each new connection.
-    Info,
-}
-
-impl Kind {
-    /// Returns `None` if one node can answer the command alone.
-    pub(crate) fn of(command: Command<'_>) -> Option<Kind> {
-        let is = |word: &[u8], names: &[&str]| {
-            names.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
-        };
-        if is(command.name(), &["info"]) {
-            let has_clients = |section| is(section, &["clients", "default", "all", "everything"]);
-            return (command.len() == 1 || command.words_after(1).any(has_clients))
-                .then_some(Kind::Info);
-        }
-        if !is(command.name(), &["client"]) {
-            return None;
-        }
-        match command.words_after(1).next()? {
-            word if is(word, &["list"]) => Some(Kind::ClientList),
-            word if is(word, &["unblock"]) => Some(Kind::ById),
-            word if is(word, &["kill"]) => {
-                let has_id = command.words_after(2).step_by(2).any(|filter| is(filter, &["id"]));
-                Some(if has_id { Kind::ById } else { Kind::Kill })
-            }
-            _ => None,
-        }
-    }
-}
-
-/// The part of one command that goes to the other nodes.
+/// One command on its way to all nodes.
 #[derive(Debug)]
 pub(crate) struct Broadcast {
     kind: Kind,
     began_at_tick: u64,
-    /// `None` while the gateway waits for rerouted clients.
-    sent_at_tick: Option<u64>,
+    stage: Stage,
+    /// Number of rounds that have sent the command.
+    round_count: u32,
     pending: Vec<Pending>,
     replies: Vec<Vec<u8>>,
-    /// Whether the caller lost its own connection after a [`Kind::ById`] was sent.
-    is_interrupted: bool,
+    /// What the current round has missed.
+    gaps: Vec<Gap>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Waiting {
+        until_tick: u64,
+    },
+    RollCall(Vec<GatewayReport>),
+    OtherNodes {
+        since_tick: u64,
+        preferred: Option<NodeKey>,
+        is_last: bool,
+    },
+    OwnNode,
+    /// The caller lost its connection after a [`Kind::ById`] was sent.
+    Interrupted,
 }
 
 #[derive(Debug)]
 struct Pending {
     socket: Socket,
-    node: NodeKey,
+    key: Key,
     /// The number of replies that precede the command's own.
     handshake_count: usize,
 }
@@ -90,142 +84,220 @@ pub(crate) struct Caller<'a> {
     pub(crate) command: Command<'a>,
 }
 
+/// The parts of the gateway that a broadcast uses.
+pub(crate) struct Network<'a> {
+    pub(crate) nodes: &'a Nodes,
+    pub(crate) sockets: &'a mut Sockets,
+    pub(crate) pool: &'a mut Pool,
+}
+
+/// What the caller must do next on its own connection.
+pub(crate) enum Step {
+    Wait,
+    /// Send the roll call, and pass its reply to [`Broadcast::on_roll_call`].
+    CallRoll,
+    /// Send the command, and pass its reply to [`Broadcast::merge`].
+    Send,
+    /// Do not send the command. Pass this to [`Broadcast::merge`] instead.
+    Substitute(&'static [u8]),
+}
+
 impl Broadcast {
     pub(crate) fn new(kind: Kind, nodes: &Nodes) -> Broadcast {
-        let (pending, replies) = Default::default();
-        Broadcast {
-            kind,
-            began_at_tick: nodes.current_tick(),
-            sent_at_tick: None,
-            pending,
-            replies,
-            is_interrupted: false,
-        }
+        let (pending, replies, gaps) = Default::default();
+        let (began_at_tick, stage) = (nodes.current_tick(), Stage::Waiting { until_tick: 0 });
+        Broadcast { kind, began_at_tick, stage, round_count: 0, pending, replies, gaps }
     }
 
-    /// Sends the command when it is due, and gives up on nodes that have failed. Returns true once
-    /// the command may be sent on the caller's own connection.
-    pub(crate) fn advance(
-        &mut self,
-        caller: &Caller<'_>,
-        nodes: &Nodes,
-        sockets: &mut Sockets,
-    ) -> bool {
-        let tick = nodes.current_tick();
-        let may_wait = tick < self.began_at_tick + SETTLE_TICKS_MAX && !nodes.is_settled();
-        if may_wait && matches!(self.kind, Kind::ClientList | Kind::Kill) {
-            self.cancel(sockets);
-        }
-        let sent_at_tick = match self.sent_at_tick {
-            Some(tick) => tick,
-            None if may_wait && self.kind != Kind::Info => return false,
-            None => {
-                let others = nodes.serving_members_except(caller.node);
-                // `INFO` leaves some connections for the commands that must not skip a node.
-                let reserve = if self.kind == Kind::Info { others.len() } else { 0 };
-                if sockets.has_spare(others.len() + reserve) {
-                    self.send(caller, others, nodes, sockets);
-                } else if self.kind != Kind::Info {
-                    return false;
+    /// Whether the caller may move to another node, because no round is under way.
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(self.stage, Stage::Waiting { .. })
+    }
+
+    /// Call this while the caller awaits no reply on its own connection.
+    pub(crate) fn advance(&mut self, caller: &Caller<'_>, network: &mut Network<'_>) -> Step {
+        let (nodes, tick) = (network.nodes, network.nodes.current_tick());
+        let may_wait = self.kind != Kind::Info && !nodes.is_overdue(self.began_at_tick);
+        loop {
+            match &self.stage {
+                Stage::Waiting { until_tick } => {
+                    let is_settling =
+                        tick < self.began_at_tick + SETTLE_TICKS_MAX && !nodes.is_settled();
+                    if may_wait && (tick < *until_tick || is_settling) {
+                        return Step::Wait;
+                    }
+                    self.stage = Stage::RollCall(Vec::new());
+                    if nodes.has_roster(caller.node) {
+                        return Step::CallRoll;
+                    }
                 }
-                self.sent_at_tick = Some(tick);
-                tick
+                Stage::RollCall(reports) => {
+                    let mut census = nodes.census(self.kind.scope(), caller.node, reports);
+                    self.reserve_connections(&mut census, network);
+                    let is_hopeless = census.gaps.iter().any(|gap| gap.is_lasting);
+                    if may_wait && !is_hopeless && !census.gaps.is_empty() {
+                        self.stage = Stage::Waiting { until_tick: tick + 1 };
+                    } else {
+                        self.send(caller, census, network);
+                    }
+                }
+                &Stage::OtherNodes { since_tick, preferred, is_last } => {
+                    let is_late = match self.kind {
+                        Kind::Info => tick >= since_tick + INFO_TICKS,
+                        _ => !may_wait && tick >= since_tick + REPLY_TICKS,
+                    };
+                    let failed =
+                        self.pending.iter().filter(|it| is_late || !nodes.responds(it.key.node));
+                    for socket in Vec::from_iter(failed.map(|pending| pending.socket)) {
+                        self.fail(socket, NO_REPLY, network);
+                    }
+                    if !self.pending.is_empty() {
+                        return Step::Wait;
+                    }
+                    let is_spoiled = !self.gaps.is_empty() || preferred != nodes.preferred();
+                    self.stage = match may_wait && is_spoiled && !is_last {
+                        true => Stage::Waiting { until_tick: tick + 1 },
+                        false => Stage::OwnNode,
+                    };
+                }
+                Stage::OwnNode => return Step::Send,
+                Stage::Interrupted => return Step::Substitute(b":0\r\n"),
             }
-        };
-        self.pending.retain(|Pending { socket, node, .. }| {
-            let is_awaited = nodes.serves(*node) && tick < sent_at_tick + REPLY_TICKS_MAX;
-            if !is_awaited {
-                sockets.close(*socket);
-            }
-            is_awaited
-        });
-        self.pending.is_empty()
-    }
-
-    fn send(
-        &mut self,
-        caller: &Caller<'_>,
-        others: Vec<NodeKey>,
-        nodes: &Nodes,
-        sockets: &mut Sockets,
-    ) {
-        let name = CommandBuf::of(["HELLO", "2", "SETNAME", BROADCAST_NAME]);
-        let handshake =
-            Vec::from_iter(caller.state.credentials().into_iter().chain([name.as_command()]));
-        let command = self.for_other_nodes(caller.command);
-        for node in others {
-            let socket = nodes.connect(node, Role::Broadcast { client: caller.socket }, sockets);
-            for command in handshake.iter().chain([&command.as_command()]) {
-                sockets.write(socket, |out| put_command(out, command.words()));
-            }
-            self.pending.push(Pending { socket, node, handshake_count: handshake.len() });
         }
     }
 
-    fn for_other_nodes(&self, command: Command<'_>) -> CommandBuf {
-        let is_kill_with_filters = command.len() > 3
-            && command.words_after(1).next().is_some_and(|it| it.eq_ignore_ascii_case(b"kill"));
-        match self.kind {
-            Kind::Info => CommandBuf::of(["INFO", "clients"]),
-            // `SKIPME no` refers to the caller, not to the broadcast connection. The last one counts.
-            Kind::Kill | Kind::ById if is_kill_with_filters => {
-                CommandBuf::of(command.words().chain([&b"SKIPME"[..], b"yes"]))
-            }
-            Kind::Kill | Kind::ById | Kind::ClientList => command.to_buf(),
+    pub(crate) fn on_roll_call(&mut self, reports: Vec<GatewayReport>) {
+        self.stage = Stage::RollCall(reports);
+    }
+
+    /// Turns the other nodes into a gap if the gateway has no file descriptors for them.
+    fn reserve_connections(&self, census: &mut Census, network: &mut Network<'_>) {
+        // `INFO` leaves some connections for the commands that must not skip a node.
+        let count = census.others.len() * if self.kind == Kind::Info { 2 } else { 1 };
+        if !network.pool.make_room(count, network.sockets) {
+            let what = "was not asked, because the gateway has too many open files";
+            census.gaps.extend(census.others.drain(..).map(|key| network.nodes.gap_at(key, what)));
         }
     }
 
-    pub(crate) fn on_frame(&mut self, socket: Socket, frame: &Frame<'_>, sockets: &mut Sockets) {
-        let Some(pending) = self.pending.iter_mut().find(|it| it.socket == socket) else { return };
-        match frame {
-            Frame::Reply(reply) if pending.handshake_count == 0 => {
-                self.replies.push(reply.to_vec())
-            }
-            Frame::Reply(reply) if !is_error(reply) => {
-                pending.handshake_count -= 1;
-                return;
-            }
-            _ => {}
-        }
-        self.close(socket, sockets);
-    }
-
-    /// Stops waiting for the reply on `socket`.
-    pub(crate) fn close(&mut self, socket: Socket, sockets: &mut Sockets) {
-        sockets.close(socket);
-        self.pending.retain(|pending| pending.socket != socket);
-    }
-
-    /// Closes all connections. The command is then sent again, if that is safe.
-    pub(crate) fn cancel(&mut self, sockets: &mut Sockets) {
-        for pending in self.pending.drain(..) {
-            sockets.close(pending.socket);
-        }
-        if self.kind == Kind::ById {
-            self.is_interrupted = self.sent_at_tick.is_some();
-            return;
-        }
-        self.sent_at_tick = None;
-        // The clients that were killed so far still count.
+    fn send(&mut self, caller: &Caller<'_>, census: Census, network: &mut Network<'_>) {
+        let Network { nodes, sockets, pool } = network;
+        self.round_count += 1;
+        let is_last =
+            !census.gaps.is_empty() || self.kind == Kind::ById || self.round_count >= ROUNDS_MAX;
+        let (since_tick, preferred) = (nodes.current_tick(), nodes.preferred());
+        self.stage = Stage::OtherNodes { since_tick, preferred, is_last };
+        self.gaps = census.gaps;
+        // The clients that were killed in earlier rounds still count.
         if self.kind != Kind::Kill {
             self.replies.clear();
         }
+        let role = Role::Broadcast { client: caller.socket };
+        let command = self.kind.for_other_nodes(caller.command);
+        for node in census.others {
+            let key = Key { node, credentials: caller.state.credentials().map(|it| it.to_buf()) };
+            let mut handshake = Vec::new();
+            let socket = pool.take(&key, sockets).unwrap_or_else(|| {
+                handshake.extend(key.credentials.clone());
+                handshake.push(CommandBuf::of(["HELLO", "2", "SETNAME", BROADCAST_NAME]));
+                nodes.connect(node, role, sockets)
+            });
+            sockets.set_role(socket, role);
+            for command in handshake.iter().chain([&command]) {
+                sockets.write(socket, |out| put_command(out, command.as_command().words()));
+            }
+            self.pending.push(Pending { socket, key, handshake_count: handshake.len() });
+        }
     }
 
-    /// Returns what to use as the reply of the caller's node, if the command must not be sent there.
-    pub(crate) fn substitute_reply(&self) -> Option<Vec<u8>> {
-        let error = self.replies.iter().find(|reply| is_error(reply));
-        self.is_interrupted.then(|| error.cloned().unwrap_or(b":0\r\n".to_vec()))
+    pub(crate) fn on_frame(
+        &mut self,
+        socket: Socket,
+        frame: &Frame<'_>,
+        network: &mut Network<'_>,
+    ) {
+        let Some(index) = self.pending.iter().position(|it| it.socket == socket) else {
+            // The connection was closed right after its reply, and must not be reused.
+            return network.sockets.close(socket);
+        };
+        match (frame, self.pending[index].handshake_count) {
+            (Frame::Reply(reply), 0) if !is_error(reply) || *reply == merge::NO_SUCH_CLIENT => {
+                self.replies.push(reply.to_vec());
+                let key = self.pending.remove(index).key;
+                network.pool.put(socket, key, network.nodes.current_tick(), network.sockets);
+            }
+            (Frame::Reply(reply), _) if !is_error(reply) => {
+                self.pending[index].handshake_count -= 1
+            }
+            (Frame::Reply(error) | Frame::Rejection(error), _) => {
+                // The caller's node usually rejects the command too, so do not delay that reply.
+                if let Stage::OtherNodes { is_last, .. } = &mut self.stage {
+                    *is_last = true;
+                }
+                let what = format!("replied {}", error[1..].trim_ascii().escape_ascii());
+                self.fail(socket, &what, network);
+            }
+            _ => self.fail(socket, NO_REPLY, network),
+        }
     }
 
-    /// Adds the other nodes' replies to that of the caller's node.
+    pub(crate) fn on_error(&mut self, socket: Socket, network: &mut Network<'_>) {
+        self.fail(socket, NO_REPLY, network);
+    }
+
+    fn fail(&mut self, socket: Socket, what: &str, network: &mut Network<'_>) {
+        network.sockets.close(socket);
+        for pending in self.pending.extract_if(.., |pending| pending.socket == socket) {
+            self.gaps.push(network.nodes.gap_at(pending.key.node, what));
+        }
+    }
+
+    /// Call this when the caller's connection to `node` is closed. The round is then repeated, if
+    /// that is safe.
+    pub(crate) fn cancel(&mut self, node: NodeKey, network: &mut Network<'_>) {
+        for pending in self.pending.drain(..) {
+            network.sockets.close(pending.socket);
+        }
+        if self.kind == Kind::ById && self.round_count > 0 {
+            self.gaps.push(network.nodes.gap_at(node, NO_REPLY));
+            self.stage = Stage::Interrupted;
+        } else {
+            self.stage = Stage::Waiting { until_tick: 0 };
+        }
+    }
+
+    /// Returns the caller's reply, given that of its own node.
     pub(crate) fn merge(&self, own: &[u8]) -> Vec<u8> {
+        // An empty reply was suppressed by `CLIENT REPLY`.
+        if own.is_empty() || (is_error(own) && own != merge::NO_SUCH_CLIENT) {
+            return own.to_vec();
+        }
         let merged = match self.kind {
             Kind::ClientList => merge::lists(own, &self.replies),
             Kind::Kill | Kind::ById => merge::counts(own, &self.replies),
-            Kind::Info => merge::info(own, &self.replies),
+            Kind::Info => {
+                let missing = Vec::from_iter(self.gaps.iter().map(|gap| &gap.label[..]));
+                merge::info(own, &self.replies, &missing)
+            }
+            Kind::Statistics => None,
         };
-        merged.unwrap_or_else(|| own.to_vec())
+        let merged = merged.unwrap_or_else(|| own.to_vec());
+        let outcome = match (self.kind, &merged[..]) {
+            _ if self.gaps.is_empty() => return merged,
+            // Only one client has this id or address, and it was found.
+            (Kind::Info, _) | (Kind::ById, b":1\r\n") | (Kind::Kill, b"+OK\r\n") => return merged,
+            (Kind::ClientList, _) => "The list would be incomplete".to_owned(),
+            (Kind::Kill, [b':', count @ ..]) => {
+                format!(
+                    "Killed {} clients, but may have missed others",
+                    count.trim_ascii().escape_ascii()
+                )
+            }
+            (Kind::Kill | Kind::ById, _) => "The client was not found, but may exist".to_owned(),
+            (Kind::Statistics, _) => "Only some nodes executed the command".to_owned(),
+        };
+        let gaps = Vec::from_iter(self.gaps.iter().map(|gap| &gap.message[..])).join("; ");
+        format!("-INCOMPLETE {outcome}: {}\r\n", gaps.replace(['\r', '\n'], " ")).into_bytes()
     }
 
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {

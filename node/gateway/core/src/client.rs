@@ -1,6 +1,8 @@
 //! The state machine for one client and its upstream connection. [`Client::advance`] decides what
 //! to send, and [`Client::on_frame`] handles the node's replies. The rules are listed in `lib.rs`.
 
+mod broadcasting;
+mod rerouting;
 mod sending;
 mod sharing;
 mod visibility;
@@ -13,7 +15,7 @@ use rules::{required, rule};
 use self::sharing::Sharing;
 use self::visibility::Previous;
 use crate::abandonment::{AbandonmentDetector, Stall};
-use crate::broadcast::Broadcast;
+use crate::broadcast::{Broadcast, Pool};
 use crate::events::{Event, Reason};
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
@@ -39,6 +41,7 @@ pub(crate) struct Shared {
     pub(crate) sockets: Sockets,
     pub(crate) nodes: Nodes,
     pub(crate) sessions: Sessions,
+    pub(crate) broadcast_pool: Pool,
     pub(crate) now_us: u64,
     pub(crate) stall: Stall,
     /// Whether memory usage is below half of the limit.
@@ -54,12 +57,14 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub(crate) struct Client {
     socket: Socket,
+    accepted_us: u64,
     phase: Phase,
     requests: Requests,
     state: State,
     upstream: Option<Upstream>,
     previous: Option<Previous>,
-    /// Whether the client should get a new upstream connection even if it stays idle.
+    /// Whether the client has given up an upstream connection, and no node has registered it since.
+    /// It then gets a new connection even if it stays idle.
     is_unlisted: bool,
     /// The broadcast of the oldest pending command, until that command has its reply.
     broadcast: Option<Box<Broadcast>>,
@@ -104,9 +109,10 @@ enum Phase {
 }
 
 impl Client {
-    pub(crate) fn new(socket: Socket) -> Client {
+    pub(crate) fn new(socket: Socket, accepted_us: u64) -> Client {
         Client {
             socket,
+            accepted_us,
             phase: Phase::Open,
             requests: Requests::default(),
             state: State::default(),
@@ -165,31 +171,6 @@ impl Client {
         }
     }
 
-    pub(crate) fn tick(&mut self, shared: &mut Shared) {
-        self.search.tick(shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES, &shared.nodes);
-        if self.is_previous_due(&shared.nodes) {
-            self.close_previous(shared);
-        }
-        if self.must_leave_serving_node(&shared.nodes) {
-            return self.on_upstream_lost(shared);
-        }
-        self.reroute_if_node_failed(shared);
-    }
-
-    pub(crate) fn reroute_if_node_failed(&mut self, shared: &mut Shared) {
-        let is_urgent = self.is_urgent() && self.state.can_reroute();
-        let Some(upstream) = &self.upstream else { return };
-        // Keep a connection that is still delivering replies to in-flight writes, even if its node
-        // is shutting down. The replies may be too large for the other nodes to have cached, and
-        // would then be lost in a reroute.
-        let is_active =
-            upstream.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
-        let is_receiving_replies = is_active && self.chunk.is_some();
-        if !is_receiving_replies && self.search.suspect(upstream.node, is_urgent, &shared.nodes) {
-            self.on_upstream_lost(shared);
-        }
-    }
-
     /// Makes as much progress as possible: opens an upstream connection, sends commands, or closes
     /// the client. Call this after every other method. Returns false once the client is closed.
     pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
@@ -215,6 +196,7 @@ impl Client {
         if self.phase != Phase::Closing {
             self.choose_upstream(shared);
             self.send(shared);
+            self.confirm_listing(shared);
         }
 
         let unread_bytes = shared.sockets.unsent(self.socket).len();
@@ -233,7 +215,7 @@ impl Client {
         if let Some(upstream) = &self.upstream {
             // Never pause reading while a chunk of commands is in flight. If the connection broke,
             // we would need the nodes' cached copy of its replies, which they keep only briefly.
-            let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
+            let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some() || self.is_unlisted;
             shared.sockets.set_may_read(upstream.socket, may_read);
         }
         true
@@ -246,7 +228,7 @@ impl Client {
             let is_at_rest = upstream.awaited.is_empty()
                 && !self.is_searching()
                 && self.chunk.is_none()
-                && self.broadcast.is_none()
+                && self.broadcast.as_ref().is_none_or(|broadcast| broadcast.is_waiting())
                 && !self.is_sharing();
             if !(upstream.has_better_node(&shared.nodes)
                 && is_at_rest
@@ -260,8 +242,7 @@ impl Client {
             }
         }
         if self.requests.is_empty() && self.chunk.is_none() && !self.state.expects_pushes() {
-            self.search.end();
-            return;
+            return self.search.suspend();
         }
         if self.search.is_overdue(&shared.nodes) {
             // Close without an error. Libraries reconnect when Redis closes a connection, but an
@@ -284,6 +265,8 @@ impl Client {
             return false;
         };
         let mut upstream = Upstream::new(socket, node, &shared.nodes);
+        let age_ms = shared.now_us.saturating_sub(self.accepted_us) / 1_000;
+        upstream.send_age(age_ms, &shared.nodes, &mut shared.sockets);
         for command in self.state.handshake() {
             upstream.send(command, Awaited::Replayed { has_failed: false }, &mut shared.sockets);
         }
@@ -294,7 +277,7 @@ impl Client {
     pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
         let Some(upstream) = &mut self.upstream else { return };
         let awaited = match frame {
-            Frame::Reply(_) | Frame::End => upstream.awaited.pop_front(),
+            Frame::Reply(_) | Frame::End | Frame::RollCall(_) => upstream.awaited.pop_front(),
             _ => upstream.awaited.front().copied(),
         };
         match (awaited, frame) {
@@ -304,6 +287,10 @@ impl Client {
                     "a chunk was sent before the reply to an earlier command arrived"
                 );
                 self.forward_reply(reply, shared);
+            }
+            (Some(Awaited::Rejection), Frame::Reply(it)) => self.reject_in_transaction(it, shared),
+            (Some(Awaited::RollCall), Frame::RollCall(reports)) => {
+                self.broadcast.as_mut().expect("it called the roll").on_roll_call(reports);
             }
             // The node declined the whole chunk of commands, which is only possible before any of
             // them has been executed.
@@ -459,8 +446,6 @@ impl Client {
         let node =
             self.upstream.as_ref().expect("the node replied on the upstream connection").node;
         self.on_upstream_lost(shared);
-        // An idle client would be rejected again on every tick.
-        self.is_unlisted = false;
         if !self.search.rule_out(node, reason, &shared.nodes) {
             self.abort(error, reason, shared);
         }
@@ -472,10 +457,10 @@ impl Client {
         if self.is_sharing() {
             self.sharing = Sharing::Returned;
         }
-        if let Some(broadcast) = &mut self.broadcast {
-            broadcast.cancel(&mut shared.sockets);
-        }
         let upstream = self.upstream.take()?;
+        if let Some(broadcast) = &mut self.broadcast {
+            broadcast.cancel(upstream.node, &mut shared.network());
+        }
         shared.sockets.close(upstream.socket);
         Some(upstream.node)
     }
@@ -508,45 +493,7 @@ impl Client {
         if let Some(reason) = reason.filter(|_| self.phase < Phase::Leaving) {
             shared.sockets.report(Event::ClientClosed(reason));
         }
-        *self = Client { phase: Phase::Closing, ..Client::new(self.socket) };
-    }
-
-    pub(crate) fn is_searching(&self) -> bool {
-        self.search.is_active()
-    }
-
-    /// Whether the application is waiting for a reply and could time out. Blocked commands and
-    /// subscribers expect to wait, so they are not urgent.
-    pub(crate) fn is_urgent(&self) -> bool {
-        !self.requests.is_empty() && self.delay() != Some(Delay::Blocked)
-    }
-
-    /// Whether [`Client::tick`] has something to do.
-    pub(crate) fn needs_tick(&self, nodes: &Nodes) -> bool {
-        self.has_no_serving_node(nodes)
-            || self.must_leave_serving_node(nodes)
-            || self.is_previous_due(nodes)
-            || self.broadcast.is_some()
-    }
-
-    fn has_no_serving_node(&self, nodes: &Nodes) -> bool {
-        self.is_searching()
-            || self.upstream.as_ref().is_some_and(|upstream| !nodes.serves(upstream.node))
-    }
-
-    /// Whether this client must be rerouted even though its node is still serving.
-    fn must_leave_serving_node(&self, nodes: &Nodes) -> bool {
-        let Some(upstream) = &self.upstream else { return false };
-        // Both connections of a `CLIENT TRACKING … REDIRECT` must use the same node, and new
-        // connections go to the preferred node.
-        if upstream.has_better_node(nodes) && self.state.takes_part_in_redirect() {
-            return upstream.awaited.is_empty();
-        }
-        // Reroute away from a network path with packet loss, but let an in-flight write get its
-        // reply first, because the reply may be too large for the other nodes to have cached.
-        rule!(WaitingClientLeavesLossyPath, upstream.has_become_lossy(nodes))
-            && (self.chunk.is_none() || self.delay() == Some(Delay::Blocked))
-            && self.state.can_reroute()
+        *self = Client { phase: Phase::Closing, ..Client::new(self.socket, self.accepted_us) };
     }
 
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {

@@ -19,8 +19,9 @@ struct CountedClient {
 }
 
 impl Clients {
-    pub(crate) fn add(&mut self, socket: Socket) {
-        self.by_socket.insert(socket, CountedClient { client: Client::new(socket), bytes: 0 });
+    pub(crate) fn add(&mut self, socket: Socket, now_us: u64) {
+        let client = Client::new(socket, now_us);
+        self.by_socket.insert(socket, CountedClient { client, bytes: 0 });
     }
 
     pub(crate) fn get(&self, socket: Socket) -> Option<&Client> {

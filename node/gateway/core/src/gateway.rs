@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use resp::gateway::{Frame, InvalidFrame};
 
 use crate::abandonment::Stall;
+use crate::broadcast::Pool;
 use crate::client::{Client, Shared};
 use crate::clients::Clients;
 use crate::events::{Condition, Event, Reason};
@@ -75,6 +76,7 @@ impl Gateway {
             sockets: Sockets::default(),
             nodes: Nodes::new(seeds, hold_us),
             sessions: Sessions::new(secret),
+            broadcast_pool: Pool::default(),
             now_us: 0,
             stall: Stall::default(),
             has_spare_memory: true,
@@ -109,6 +111,10 @@ impl Gateway {
                 self.change(socket, Client::reconnect);
             }
         }
+        let Shared { nodes, sockets, broadcast_pool, .. } = &mut self.shared;
+        broadcast_pool.tick(nodes.current_tick(), sockets);
+        let locations = self.clients.iter().filter_map(Client::location);
+        nodes.report_placement(self.clients.iter().len() > 0, locations, sockets);
     }
 
     /// Sets how many file descriptors the clients may use. Each has two, and the rest is available
@@ -134,7 +140,7 @@ impl Gateway {
 
     pub fn accept(&mut self) -> Socket {
         let socket = self.shared.sockets.add(Role::Client);
-        self.clients.add(socket);
+        self.clients.add(socket, self.shared.now_us);
         socket
     }
 
@@ -160,7 +166,13 @@ impl Gateway {
                 self.clients.get(client).is_some_and(Client::is_urgent)
             }
             Some(Role::SharedUpstream | Role::Broadcast { .. }) => true,
-            Some(Role::Client | Role::PreviousUpstream { .. } | Role::Heartbeat) | None => false,
+            Some(
+                Role::Client
+                | Role::PreviousUpstream { .. }
+                | Role::IdleBroadcast
+                | Role::Heartbeat,
+            )
+            | None => false,
         }
     }
 
@@ -214,6 +226,7 @@ impl Gateway {
                     Err(InvalidFrame) => shared_upstreams.fail(socket, clients, shared),
                 }
             }
+            Some(Role::IdleBroadcast) => self.shared.sockets.close(socket),
             Some(Role::Heartbeat) => self.read_status(socket, bytes),
             None => {}
         }
@@ -256,6 +269,11 @@ impl Gateway {
         }
     }
 
+    /// Call this before [`Gateway::on_error`] if the error is "connection refused".
+    pub fn on_refusal(&mut self, socket: Socket) {
+        self.shared.nodes.note_refusal(socket);
+    }
+
     /// Call this when a connect, read or write failed. For a heartbeat socket, `why` is reported in
     /// [`Condition::Unreachable`].
     pub fn on_error(&mut self, now_us: u64, socket: Socket, why: &str) {
@@ -271,6 +289,7 @@ impl Gateway {
             Some(Role::Broadcast { client }) => {
                 self.change(client, |client, shared| client.on_broadcast_error(socket, shared));
             }
+            Some(Role::IdleBroadcast) => sockets.close(socket),
             Some(Role::SharedUpstream) => {
                 self.shared_upstreams.fail(socket, &mut self.clients, &mut self.shared)
             }
@@ -294,6 +313,7 @@ impl Gateway {
             Some(
                 Role::PreviousUpstream { .. }
                 | Role::Broadcast { .. }
+                | Role::IdleBroadcast
                 | Role::SharedUpstream
                 | Role::Heartbeat,
             )

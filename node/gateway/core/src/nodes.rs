@@ -4,14 +4,19 @@
 //! Wrongly suspecting a healthy node is safe: its clients are just rerouted. Time is measured in
 //! ticks, so that a pause of the gateway is not mistaken for an unresponsive node.
 
+mod census;
+
 use std::collections::BTreeMap;
 
 use resp::Command;
 use resp::gateway::{
-    Capabilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, UpstreamKind, VERSION,
+    Capabilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Placement, Request, Status, UpstreamKind,
+    VERSION,
 };
 use rustc_hash::FxHashSet;
 
+use self::census::Exchange;
+pub(crate) use self::census::{Census, Gap, Scope};
 use crate::events::{Condition, Event};
 use crate::losses::Losses;
 use crate::sockets::{Role, Socket, Sockets};
@@ -28,8 +33,6 @@ const LOST_TICKS: u64 = 3;
 /// because some libraries time out and retry a write after one second. It also lets these clients
 /// reconnect ahead of the many idle ones.
 const URGENT_LOST_TICKS: u64 = 1;
-/// Time after a failure until all gateways have rerouted their clients.
-const SETTLE_TICKS: u64 = LOST_TICKS + 3;
 /// How long a client waits for a failed node to come back, if no other node has its missed replies
 /// or Pub/Sub messages.
 const RETURN_TICKS: u64 = 20;
@@ -66,6 +69,7 @@ struct Node {
     /// [`LOST_TICKS`].
     lost_ticks: u64,
     losses: Losses,
+    exchange: Exchange,
 }
 
 #[derive(Debug)]
@@ -82,8 +86,10 @@ pub(crate) struct Nodes {
     tick: u64,
     served_at_tick: u64,
     hold_ticks: u64,
-    /// See [`Nodes::is_settled`].
-    settled_at_tick: u64,
+    /// See [`Nodes::note_reroutes`].
+    rerouted_at_tick: Option<u64>,
+    /// Where this gateway's clients were at the last tick.
+    placement: Placement,
 }
 
 impl Nodes {
@@ -99,7 +105,8 @@ impl Nodes {
             tick: 0,
             served_at_tick: 0,
             hold_ticks: hold_us.div_ceil(TICK_US),
-            settled_at_tick: 0,
+            rerouted_at_tick: None,
+            placement: Placement::default(),
         };
         for address in seeds {
             nodes.add(address, true);
@@ -131,6 +138,7 @@ impl Nodes {
             heartbeat_sent_at_tick: None,
             lost_ticks: 0,
             losses: Losses::default(),
+            exchange: Exchange::default(),
         };
         self.last_key += 1;
         self.by_key.insert(NodeKey(self.last_key), node);
@@ -216,6 +224,7 @@ impl Nodes {
         node.heartbeat_sent_at_tick = None;
         node.id = Some(status.node);
         node.capabilities = status.capabilities;
+        node.exchange.note_roster(status.roster.take(), self.tick);
         if !status.repeatable.is_empty() {
             self.repeatable = status.repeatable.drain(..).map(String::into_bytes).collect();
         }
@@ -236,8 +245,10 @@ impl Nodes {
             self.leader = Some(*key);
         }
         // The clients of this node may have lost their connections while it was not serving.
-        if condition.serves() && node.condition == Condition::CannotServe {
-            self.settled_at_tick = self.tick + SETTLE_TICKS;
+        if condition.serves()
+            && matches!(node.condition, Condition::CannotServe | Condition::Silent)
+        {
+            self.rerouted_at_tick = Some(self.tick);
         }
         node.set_condition(condition, sockets);
         if status.serves {
@@ -330,34 +341,6 @@ impl Nodes {
         };
         sockets.write(socket, |out| request.put(out));
         socket
-    }
-
-    /// Returns one address of each serving member, except for the member at `key`.
-    pub(crate) fn serving_members_except(&self, key: NodeKey) -> Vec<NodeKey> {
-        let mut ids = vec![self.by_key.get(&key).and_then(|node| node.id)];
-        let mut keys = Vec::new();
-        for other in self.serving() {
-            let id = self.by_key[&other].id;
-            if !ids.contains(&id) {
-                ids.push(id);
-                keys.push(other);
-            }
-        }
-        keys
-    }
-
-    /// Records a sign that gateways are rerouting their clients.
-    pub(crate) fn note_reroutes(&mut self) {
-        self.settled_at_tick = self.tick + SETTLE_TICKS;
-    }
-
-    /// Whether every client of every gateway is probably connected to a serving node. If not, a
-    /// node has failed too recently.
-    pub(crate) fn is_settled(&self) -> bool {
-        let has_just_failed = |node: &Node| {
-            node.id.is_some() && !node.condition.serves() && node.lost_ticks < SETTLE_TICKS
-        };
-        self.tick >= self.settled_at_tick && !self.by_key.values().any(has_just_failed)
     }
 
     fn serving(&self) -> impl Iterator<Item = NodeKey> {

@@ -32,6 +32,12 @@ impl Search {
         *self = Search::default();
     }
 
+    /// Like [`Search::end`], for an idle client without a connection. It keeps the nodes that are
+    /// ruled out, or else the same node would reject the client on every tick.
+    pub(crate) fn suspend(&mut self) {
+        *self = Search { ruled_out: std::mem::take(&mut self.ruled_out), ..Search::default() };
+    }
+
     pub(crate) fn is_active(&self) -> bool {
         self.since_tick.is_some()
     }

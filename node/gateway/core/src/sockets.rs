@@ -42,10 +42,12 @@ pub(crate) enum Role {
     PreviousUpstream {
         client: Socket,
     },
-    /// A connection to another node, for a single command such as `CLIENT LIST`.
+    /// A connection to another node, for a command such as `CLIENT LIST`.
     Broadcast {
         client: Socket,
     },
+    /// A broadcast connection between two commands.
+    IdleBroadcast,
     SharedUpstream,
     Heartbeat,
 }
@@ -56,7 +58,7 @@ impl Role {
     fn descriptors(self) -> usize {
         match self {
             Role::Client => 2,
-            Role::PreviousUpstream { .. } | Role::Broadcast { .. } => 1,
+            Role::PreviousUpstream { .. } | Role::Broadcast { .. } | Role::IdleBroadcast => 1,
             Role::Upstream { .. } | Role::SharedUpstream | Role::Heartbeat => 0,
         }
     }

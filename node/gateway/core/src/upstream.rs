@@ -43,6 +43,9 @@ pub(crate) enum Awaited {
         has_failed: bool,
     },
     Resume,
+    RollCall,
+    /// The error for an invalid command that the gateway sent instead of the client's.
+    Rejection,
 }
 
 impl Upstream {
@@ -81,6 +84,13 @@ impl Upstream {
     ) {
         sockets.write(self.socket, |out| request.put(out));
         self.awaited.extend(awaited);
+    }
+
+    /// Tells the node how long the client has been connected. Nodes show ages in whole seconds.
+    pub(crate) fn send_age(&mut self, ms: u64, nodes: &Nodes, sockets: &mut Sockets) {
+        if ms >= 1_000 && nodes.has_roster(self.node) {
+            self.send_request(&Request::Age { ms }, None, sockets);
+        }
     }
 
     /// Sends the commands that restore the client's state on this new connection.

@@ -22,6 +22,11 @@ fn encode_frame(frame: &Frame<'_>) -> Vec<u8> {
 }
 
 impl Client {
+    /// Whether this client has sent a request, and is connected without a gateway.
+    pub fn is_direct(&self) -> bool {
+        !(self.connection.is_upstream() || self.is_heartbeat || self.is_new())
+    }
+
     /// Like [`Client::close_now`], but prevents a gateway from rerouting the client to another
     /// node.
     pub(super) fn dismiss_now(&mut self) {

@@ -76,6 +76,21 @@ fn kill_spares_a_heartbeat_but_not_a_client_that_imitates_one() {
 }
 
 #[test]
+fn heartbeat_does_not_wait_for_busy_clients() {
+    for is_open in [true, false] {
+        with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
+            let address = alone.listen().await;
+            alone.handle.thread.borrow_mut().set_open(is_open);
+            let mut heartbeat = TcpStream::connect(address).await.expect("the node is listening");
+            send_heartbeat(&mut heartbeat).await;
+            // No client gets a turn while the test holds the permit.
+            let _permit = alone.handle.scheduler.enter().await;
+            send_heartbeat(&mut heartbeat).await;
+        });
+    }
+}
+
+#[test]
 fn new_upstreams_neither_displace_nor_delay_their_gateways_heartbeat() {
     with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = alone.listen().await;

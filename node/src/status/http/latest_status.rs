@@ -1,12 +1,13 @@
 //! The node's latest status, shared with other threads. They hold its lock only to copy a pointer.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::status::NodeStatus;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::status::metrics::Metrics;
+use crate::status::presence::Presence;
 
 /// The event loop is considered stopped if it publishes no status for this long.
 const SILENCE_MS_MAX: u128 = 2_000;
@@ -15,17 +16,24 @@ pub struct LatestStatus {
     pub metrics: Arc<Metrics>,
     pub started: Instant,
     newest: watch::Sender<Option<(Instant, Arc<NodeStatus>)>>,
+    presence: Mutex<Presence>,
 }
 
 impl LatestStatus {
     pub fn new(metrics: Arc<Metrics>) -> LatestStatus {
-        LatestStatus { metrics, started: Instant::now(), newest: Default::default() }
+        let (newest, presence) = Default::default();
+        LatestStatus { metrics, started: Instant::now(), newest, presence }
     }
 
     /// Publishes a new status. The consensus thread calls this every 100 ms, and whenever the
     /// leader or the node's readiness changes.
     pub fn store(&self, status: NodeStatus) {
+        self.presence().observe(&status, Instant::now());
         self.newest.send_replace(Some((Instant::now(), Arc::new(status))));
+    }
+
+    pub fn presence(&self) -> MutexGuard<'_, Presence> {
+        self.presence.lock().expect("a panic terminates the process")
     }
 
     pub fn published(&self) -> Option<Arc<NodeStatus>> {

@@ -199,9 +199,10 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
             _ => return Err(syntax_error()),
         }
     }
-    let ids = connections.iter().map(|it| it.id);
-    context.killed.extend(ids.filter(|id| !skips_caller || *id != context.connection.id));
-    Ok(Reply::Integer(context.killed.len() as i64))
+    connections.retain(|it| !skips_caller || it.id != context.connection.id);
+    context.killed.extend(connections.iter().map(|it| it.id));
+    // `CLIENT LIST` through a gateway does not show these connections either.
+    Ok(Reply::Integer(connections.iter().filter(|it| !it.is_broadcast()).count() as i64))
 }
 
 fn max_age_seconds(text: &[u8]) -> Result<u64, Reply> {

@@ -9,6 +9,7 @@ use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
 use crate::activity::{Activity, CommandTotals, Totals};
 use crate::resp::Reply;
+use crate::resp::gateway::MISSING_FIELD;
 use crate::spec::{ClusterView, CommandContext, ServerStats, Spec, has_option, local};
 use crate::state::{DatabaseStats, Store};
 
@@ -115,15 +116,20 @@ fn server(InfoData { stats, cluster, unix_us, .. }: &InfoData<'_>) -> String {
     ])
 }
 
-fn clients(InfoData { stats, .. }: &InfoData<'_>) -> String {
-    lines(&[
+fn clients(InfoData { stats, cluster, .. }: &InfoData<'_>) -> String {
+    let mut text = lines(&[
         ("connected_clients", &stats.connection_count),
         ("maxclients", &stats.settings.connections_max),
         ("blocked_clients", &stats.blocked_count),
         ("tracking_clients", &stats.tracking.clients),
         ("pubsub_clients", &stats.subscriber_count),
         ("watching_clients", &stats.watching_count),
-    ])
+    ]);
+    // A gateway removes this field when it adds the counts of the other nodes.
+    if cluster.members.len() > 1 {
+        text += &lines(&[(MISSING_FIELD, &"other_nodes")]);
+    }
+    text
 }
 
 fn memory(InfoData { stats, .. }: &InfoData<'_>) -> String {

@@ -1,9 +1,11 @@
 //! Merges the replies of several nodes. Each function returns `None` if the reply of the caller's
-//! own node stands as it is, for example because it is an error.
+//! own node stands as it is.
 
-use resp::gateway::BROADCAST_NAME;
+use resp::gateway::{BROADCAST_NAME, MISSING_FIELD};
 use rustc_hash::FxHashSet;
 
+/// The reply to `CLIENT KILL address` of a node that does not have this client.
+pub(super) const NO_SUCH_CLIENT: &[u8] = b"-ERR No such client\r\n";
 /// The fields of `INFO clients` that count connections.
 const CLIENT_COUNTS: [&str; 5] = [
     "connected_clients",
@@ -22,8 +24,7 @@ pub(super) fn lists(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
         // different clients.
         let identity = |line| (field(line, "addr="), field(line, "name="));
         for line in text.split_inclusive('\n') {
-            let is_broadcast = field(line, "name=") == Some(BROADCAST_NAME)
-                && field(line, "cmd=") == Some("client|list");
+            let is_broadcast = field(line, "name=") == Some(BROADCAST_NAME);
             if !is_broadcast && !listed.contains(&identity(line)) {
                 merged.push_str(line);
             }
@@ -40,7 +41,7 @@ fn field<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
 /// Merges replies to `CLIENT KILL` or `CLIENT UNBLOCK`.
 pub(super) fn counts(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
     // `CLIENT KILL address` replies with a status instead of a count.
-    if own == b"-ERR No such client\r\n" {
+    if own == NO_SUCH_CLIENT {
         return others.iter().find(|reply| *reply == b"+OK\r\n").cloned();
     }
     let count = |reply: &[u8]| {
@@ -50,8 +51,9 @@ pub(super) fn counts(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
     Some(format!(":{}\r\n", u64::from(count(own)?) + other_count).into_bytes())
 }
 
-/// Adds the other nodes' replies to `INFO clients` to a reply that has this section.
-pub(super) fn info(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
+/// Adds the other nodes' replies to `INFO clients` to a reply that has this section. `missing`
+/// names what the counts leave out.
+pub(super) fn info(own: &[u8], others: &[Vec<u8>], missing: &[&str]) -> Option<Vec<u8>> {
     let value = |line: &str, name: &str| {
         line.strip_prefix(name)?.strip_prefix(':')?.trim_end().parse::<u32>().ok()
     };
@@ -63,11 +65,14 @@ pub(super) fn info(own: &[u8], others: &[Vec<u8>]) -> Option<Vec<u8>> {
         let sum: u64 = values.map(u64::from).sum();
         Some(format!("{name}:{}\r\n", u64::from(own) + sum))
     };
-    let lines = text_of(own)?.split_inclusive('\n');
-    Some(encode_like(
-        own,
-        &String::from_iter(lines.map(|line| total(line).unwrap_or(line.to_owned()))),
-    ))
+    let mut merged = String::new();
+    for line in text_of(own)?.split_inclusive('\n').filter(|it| !it.starts_with(MISSING_FIELD)) {
+        merged.push_str(total(line).as_deref().unwrap_or(line));
+        if line.starts_with("connected_clients:") && !missing.is_empty() {
+            merged.push_str(&format!("{MISSING_FIELD}:{}\r\n", missing.join(",")));
+        }
+    }
+    Some(encode_like(own, &merged))
 }
 
 /// Returns the text of a bulk string, or of a RESP3 verbatim string.

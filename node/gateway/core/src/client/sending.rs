@@ -4,6 +4,7 @@
 use resp::gateway::{Capabilities, Chunk, Request};
 use rules::{required, rule};
 
+use super::broadcasting::invalid_command;
 use super::{Client, PAUSE_BYTES, Shared};
 use crate::broadcast;
 use crate::new_chunk::{self, Form};
@@ -75,12 +76,20 @@ impl Client {
         while upstream.awaited.len() < PLAIN_MAX
             && let Some(command) = self.requests.get(upstream.awaited.len())
         {
-            // A broadcast starts only when its command is the oldest pending one.
-            if !upstream.awaited.is_empty()
-                && !upstream.is_in_multi
-                && broadcast::Kind::of(command).is_some()
-            {
-                return;
+            if let Some(kind) = broadcast::Kind::of(command) {
+                // A broadcast starts only when its command is the oldest pending one.
+                if !upstream.awaited.is_empty() {
+                    return;
+                }
+                let has_peers = shared.nodes.cluster().is_some_and(|it| it.members.len() > 1);
+                if upstream.is_in_multi && has_peers && kind.is_partial_in_transaction() {
+                    let invalid = invalid_command();
+                    return upstream.send(
+                        invalid.as_command(),
+                        Awaited::Rejection,
+                        &mut shared.sockets,
+                    );
+                }
             }
             let effect = Effect::of(command);
             if effect == Effect::Multi

@@ -39,6 +39,7 @@ pub(crate) fn status(node: u32, members: &[u32]) -> Status {
         shareable: Vec::new(),
         capabilities: Capabilities::default(),
         pops: vec!["blpop".into()],
+        roster: None,
     }
 }
 
