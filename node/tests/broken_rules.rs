@@ -51,7 +51,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RequestWaitsForQueuedSelect: exactly_once::request_after_a_queued_select_uses_the_new_database,
     ReadInBatchIsTracked: caches::caches_match_the_store_once_writes_and_faults_stop,
     ReadInWriteIsTracked: caches::caches_match_the_store_once_writes_and_faults_stop,
-    OldReplyIsInvalidated: caches::caches_match_the_store_once_writes_and_faults_stop,
+    OldReplyIsInvalidated: tracking::old_value_of_a_long_read_is_invalidated_after_its_reply,
     ExpiryIsNotOwnWrite: tracking::noloop_hides_only_own_writes_and_keeps_the_key,
     MessageFollowsEarlierReplies:
         tracking::invalidation_follows_the_replies_that_wait_behind_a_write,

@@ -9,9 +9,8 @@ use crate::job::Context;
 /// Migrate data from a Redis server to the cluster.
 ///
 /// Copies keys of all types with their expiry times, as well as functions and the setting
-/// notify-keyspace-events, from Redis, Redis
-/// Cluster or Valkey. The command succeeds only after it has compared source and target. If it is
-/// interrupted, run it again.
+/// notify-keyspace-events, from Redis, Redis Cluster or Valkey. The command succeeds only after it
+/// has compared source and target. If it is interrupted, run it again.
 ///
 /// Start with --dry-run, which reports incompatibilities. With --follow, your applications keep
 /// running during the copy, and the Redis server rejects writes from the cutover on. Without it,

@@ -422,8 +422,9 @@ mod tests {
         let output = String::from_utf8_lossy(&verified.stderr);
         assert!(!output.contains("paxos-demo-n1"), "{output}");
         // systemd rates the exposure of a unit from 0 (fully protected) to 100 (not protected).
+        // Allowing `adjtimex` costs 3 points, although the node has no capability to set the clock.
         let rated =
-            analyze(&["security", "--offline=true", "--threshold=20", "--no-pager"]).unwrap();
+            analyze(&["security", "--offline=true", "--threshold=23", "--no-pager"]).unwrap();
         assert!(rated.status.success(), "{}", String::from_utf8_lossy(&rated.stdout));
     }
 }

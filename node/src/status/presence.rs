@@ -1,8 +1,8 @@
 //! Records when this node last had a leader, and when it was last connected to each peer.
 //!
-//! A node that was paused or partitioned may have missed a `CLIENT KILL`. After such an *absence*,
-//! it closes its direct clients. Its peers measure the same absence, so that gateways know when
-//! they need not wait for the node any longer.
+//! Libraries send `CLIENT LIST` at startup, so it must work while a node is down. After an *absence*,
+//! a node therefore closes its direct clients. Its peers measure the same absence, so that gateways
+//! know when a list is complete without that node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

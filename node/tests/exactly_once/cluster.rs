@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use config::Behaviour;
+use config::{Behaviour, Reads};
 use node::consensus::{Effects, RestoredState};
 use node::data::clients::ClientId;
 use node::disk::log_writer::DiskFullPolicy;
@@ -129,6 +129,15 @@ impl Cluster {
         let leader = cluster.leader();
         cluster.wait(200);
         (cluster, leader)
+    }
+
+    /// Like [`Cluster::with_client`], for three nodes with leases. Their leader confirms a read at
+    /// once, and is not replaced before its lease has expired.
+    pub(crate) fn with_leases() -> (Cluster, usize, ClientId) {
+        let (mut cluster, leader) =
+            Cluster::with_behaviour(Behaviour { reads: Reads::Lease, ..Behaviour::default() });
+        let client = cluster.client(leader);
+        (cluster, leader, client)
     }
 
     /// Creates a cluster. `wall_skew_ms` holds each node's wall clock skew, in milliseconds.

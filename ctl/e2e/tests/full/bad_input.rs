@@ -8,7 +8,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::{show, skipped};
+use crate::show;
 use ctl::local::{LocalCluster, last_lines};
 use e2e::binaries::node_binary;
 use e2e::local_cluster::{
@@ -156,14 +156,9 @@ async fn random_bytes_on_the_peer_port_cause_no_leader_change() {
 #[tokio::test]
 async fn clients_are_served_alongside_ten_thousand_idle_connections() {
     const IDLE: usize = 10_000;
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut limit = getrlimit(Resource::Nofile);
-    let wanted = 2 * IDLE as u64;
-    if limit.maximum.is_some_and(|most| most < wanted) {
-        return skipped(&format!("only {:?} file descriptors are allowed", limit.maximum));
+    if !crate::allow_open_files(2 * IDLE as u64) {
+        return;
     }
-    limit.current = Some(limit.current.map_or(wanted, |now| now.max(wanted)));
-    setrlimit(Resource::Nofile, limit).unwrap();
 
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();

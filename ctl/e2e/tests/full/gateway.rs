@@ -1,6 +1,7 @@
 //! Tests `paxosctl gateway` with real nodes and sockets. The gateway's protocol rules are tested in
 //! the node's simulator.
 
+mod completeness;
 mod introspection;
 mod misconfiguration;
 pub(crate) mod process;

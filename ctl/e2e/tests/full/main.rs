@@ -58,3 +58,16 @@ mod users;
 mod wan;
 
 use e2e::{show, skipped};
+
+/// Raises this process's limit on open files. Reports the test as skipped if that is not allowed.
+fn allow_open_files(wanted: u64) -> bool {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    if limit.maximum.is_some_and(|most| most < wanted) {
+        skipped(&format!("only {:?} file descriptors are allowed", limit.maximum));
+        return false;
+    }
+    limit.current = Some(limit.current.map_or(wanted, |now| now.max(wanted)));
+    setrlimit(Resource::Nofile, limit).unwrap();
+    true
+}

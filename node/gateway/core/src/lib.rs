@@ -23,8 +23,8 @@
 //!
 //! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
 //! commands from many clients are batched together (`shared_upstreams.rs`). Commands such as
-//! `CLIENT LIST` go to all nodes (`broadcast.rs`), and fail if they
-//! cannot reach every client (`nodes/census.rs`). [`Gateway`] is the entry point.
+//! `CLIENT LIST` go to all nodes (`broadcast.rs`), and fail if they cannot reach every client
+//! (`nodes/census.rs`). [`Gateway`] is the entry point.
 
 #![forbid(unsafe_code)]
 

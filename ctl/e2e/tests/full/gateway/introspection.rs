@@ -12,7 +12,7 @@ use e2e::local_cluster::{APP, TIMEOUT, User, admin, start, start_with_users};
 
 const LIMITED_PASSWORD: &str = "fedcba9876543210fedcba9876543210fedcba9876543210fedcba9876543210";
 
-fn reply_to(client: &mut Client, command: &str) -> String {
+pub(super) fn reply_to(client: &mut Client, command: &str) -> String {
     client.send(&format!("{command}|PING"));
     client.read_through("+PONG")
 }

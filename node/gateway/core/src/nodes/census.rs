@@ -7,7 +7,7 @@
 
 use resp::gateway::{GatewayReport, Placement, Request, Roster};
 
-use super::{LOST_TICKS, Node, NodeKey, Nodes};
+use super::{LOST_TICKS, Node, NodeKey, Nodes, RETURN_TICKS};
 use crate::sockets::{Socket, Sockets};
 
 /// Time after a failure until a gateway has noticed it, and has begun to reroute its clients.
@@ -58,7 +58,7 @@ impl Exchange {
 pub(crate) enum Scope {
     /// The clients that are connected. Those of a silent gateway count as disconnected.
     Clients,
-    /// Also the clients of a silent gateway, which may come back.
+    /// Also the clients of a silent gateway or an absent node, which may come back.
     ClientsThatMayReturn,
     /// Every node process that is running.
     Processes,
@@ -113,7 +113,10 @@ impl Nodes {
                 census.others.push(*key);
                 reached.push(id);
             } else {
-                let is_lasting = node.lost_ticks > self.hold_ticks;
+                // Only a list can do without the node, once its peers report it as absent.
+                let ticks_max =
+                    if scope == Scope::Clients { self.hold_ticks } else { RETURN_TICKS };
+                let is_lasting = node.lost_ticks > ticks_max;
                 let condition = node.condition.to_string();
                 census.gaps.push(node_gap(id, &node.address, &condition, is_lasting));
             }
@@ -145,6 +148,10 @@ impl Nodes {
             Occupancy::Unreported => false,
             Occupancy::Empty if is_recent && (node.condition.is_responding() || !is_connected) => {
                 true
+            }
+            // A virtual machine whose clocks stood still does not notice its absence.
+            Occupancy::Occupied | Occupancy::Unknown if scope == Scope::ClientsThatMayReturn => {
+                false
             }
             _ => is_absent,
         }

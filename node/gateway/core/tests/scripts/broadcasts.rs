@@ -1,7 +1,7 @@
 //! Commands about clients cover all nodes, and clients stay visible to them.
 
 use gateway_core::Socket;
-use resp::gateway::Frame;
+use resp::gateway::{Frame, GatewayReport, Placement, Roster};
 
 use crate::harness::{HOLD_TICKS, Harness, OK};
 
@@ -81,8 +81,9 @@ fn replies_of_all_nodes_are_merged() {
         (
             "CLIENT KILL SKIPME no",
             "SKIPME no SKIPME yes",
-            [":1\r\n", ":2\r\n", "-ERR\r\n"].map(Into::into),
-            ":3\r\n".into(),
+            [":1\r\n", ":2\r\n", "-ERR no\r\n"].map(Into::into),
+            "-INCOMPLETE Killed 3 clients, but may have missed others: node 3 at n3 replied ERR no\r\n"
+                .into(),
         ),
     ] {
         let (mut harness, client) = connected();
@@ -91,20 +92,112 @@ fn replies_of_all_nodes_are_merged() {
         serve(&mut harness, "n3", remote_command, &third);
         serve(&mut harness, "n1", command, &own);
         assert_eq!(harness.replies(client), merged, "{command}");
+        harness.run_ticks(20);
         assert!(harness.upstreams_to("n2").is_empty());
     }
 }
 
+/// Like [`connected`], with nodes that report on their clients. Only n3 may have direct clients.
+fn connected_with_rosters(has_direct_clients: bool) -> (Harness, Socket) {
+    let (mut harness, client) = connected();
+    for status in harness.nodes.values_mut() {
+        let has_direct_clients = has_direct_clients && status.node == 3;
+        status.roster = Some(Roster { has_direct_clients, ..Roster::default() });
+    }
+    harness.run_ticks(1);
+    (harness, client)
+}
+
+/// Lets n1 and n2 reply with `reply`, and n1 to roll calls with `reports`, for up to `ticks`.
+/// Returns the client's reply, which is empty if it is still waiting.
+fn await_reply(
+    harness: &mut Harness,
+    client: Socket,
+    (reports, reply): (&[GatewayReport], &str),
+    ticks: u64,
+) -> String {
+    for _ in 0..ticks {
+        for node in ["n1", "n2", "n1"] {
+            for socket in harness.upstreams_to(node) {
+                for request in harness.sent_on(socket).split("; ") {
+                    let frame = match request {
+                        "" | "link" => continue,
+                        "RollCall" => Frame::RollCall(reports.to_vec()),
+                        hello if hello.starts_with("HELLO") => Frame::Reply(OK),
+                        _ => Frame::Reply(reply.as_bytes()),
+                    };
+                    harness.reply(socket, &[frame]);
+                }
+            }
+        }
+        let reply = harness.replies(client);
+        if !reply.is_empty() {
+            return reply;
+        }
+        harness.run_ticks(1);
+    }
+    String::new()
+}
+
+const LIST: (&str, &str) = ("CLIENT LIST", "$0\r\n\r\n");
+const KILL: (&str, &str) = ("CLIENT KILL USER app", ":0\r\n");
+
 #[test]
-fn node_that_does_not_reply_is_left_out() {
-    for has_heartbeat in [true, false] {
-        let (mut harness, client) = connected();
-        harness.nodes.retain(|address, _| has_heartbeat || address != "n3");
-        harness.send(client, "CLIENT UNBLOCK 7");
-        serve(&mut harness, "n2", "CLIENT UNBLOCK 7", ":1\r\n");
-        harness.run_ticks(10);
-        serve(&mut harness, "n1", "CLIENT UNBLOCK 7", ":0\r\n");
-        assert_eq!(harness.replies(client), ":1\r\n");
+fn node_that_does_not_reply_is_named_in_the_error() {
+    for (command, reply) in
+        [LIST, KILL, ("CLIENT UNBLOCK 7", ":0\r\n"), ("SLOWLOG RESET", "+OK\r\n")]
+    {
+        for (has_heartbeat, is_release_0_4) in [(true, false), (false, false), (false, true)] {
+            let (mut harness, client) =
+                if is_release_0_4 { connected() } else { connected_with_rosters(true) };
+            for status in harness.nodes.values_mut() {
+                status.repeatable.push("slowlog".into());
+            }
+            harness.run_ticks(1);
+            harness.nodes.retain(|address, _| has_heartbeat || address != "n3");
+            harness.send(client, command);
+            let error = await_reply(&mut harness, client, (&[], reply), 2 * HOLD_TICKS);
+            assert!(error.starts_with("-INCOMPLETE"), "{command}: {error}");
+            assert!(error.contains("node 3 at n3"), "{command}: {error}");
+        }
+    }
+}
+
+#[test]
+fn failed_node_is_skipped_if_it_had_no_clients_and_by_a_list_once_it_is_absent() {
+    for (has_direct_clients, (command, reply), is_complete) in
+        [(false, LIST, true), (false, KILL, true), (true, LIST, true), (true, KILL, false)]
+    {
+        let (mut harness, client) = connected_with_rosters(has_direct_clients);
+        harness.nodes.remove("n3");
+        for status in harness.nodes.values_mut().filter(|_| has_direct_clients) {
+            status.roster = Some(Roster { absent: vec![3], ..Roster::default() });
+        }
+        harness.send(client, command);
+        let merged = await_reply(&mut harness, client, (&[], reply), HOLD_TICKS);
+        assert_eq!(merged.starts_with("-INCOMPLETE"), !is_complete, "{command}: {merged}");
+        assert!(!is_complete || merged == reply, "{command}: {merged}");
+    }
+}
+
+#[test]
+fn command_waits_for_another_gateway_that_is_rerouting_clients() {
+    let placement = Placement { nodes: vec![1], displaced_count: 440 };
+    let host = "10.0.0.21".to_owned();
+    let reports = [GatewayReport { host, placement, is_trusted: true, is_silent: false }];
+    for (command, reply) in [LIST, KILL] {
+        let (mut harness, client) = connected_with_rosters(false);
+        harness.nodes.remove("n3");
+        harness.send(client, command);
+        assert_eq!(await_reply(&mut harness, client, (&reports, reply), HOLD_TICKS / 2), "");
+        assert_eq!(await_reply(&mut harness, client, (&[], reply), 3), reply);
+
+        harness.send(client, command);
+        let error = await_reply(&mut harness, client, (&reports, reply), 2 * HOLD_TICKS);
+        assert!(
+            error.ends_with("a gateway on 10.0.0.21 is still rerouting clients\r\n"),
+            "{error}"
+        );
     }
 }
 
@@ -114,23 +207,21 @@ fn kill_by_id_is_not_repeated_after_a_reroute() {
     harness.send(client, "CLIENT KILL ID 7");
     serve(&mut harness, "n2", "SKIPME yes", ":0\r\n");
     serve(&mut harness, "n3", "SKIPME yes", ":1\r\n");
-    harness.break_upstream();
+    let own = harness.upstreams_to("n1")[0];
+    harness.end(own);
     harness.run_ticks(20);
     assert!(harness.upstreams_to("n3").is_empty());
-    harness.expect("link", &[]);
+    harness.expect("link; HELLO", &[]);
     assert_eq!(harness.replies(client), ":1\r\n");
 }
 
 #[test]
 fn kill_by_address_is_repeated_after_the_clients_of_a_frozen_node_are_rerouted() {
-    let (mut harness, client) = connected();
+    let (mut harness, client) = connected_with_rosters(false);
     harness.nodes.remove("n3");
     harness.send(client, "CLIENT KILL ADDR a:1");
-    serve(&mut harness, "n2", "SKIPME yes", ":0\r\n");
-    harness.run_ticks(12);
-    serve(&mut harness, "n2", "SKIPME yes", ":1\r\n");
-    serve(&mut harness, "n1", "CLIENT KILL ADDR a:1", ":0\r\n");
-    assert_eq!(harness.replies(client), ":1\r\n");
+    // Each reply counts one client: n2 gets the command twice, and n1 once.
+    assert_eq!(await_reply(&mut harness, client, (&[], ":1\r\n"), HOLD_TICKS), ":3\r\n");
 }
 
 #[test]

@@ -85,6 +85,7 @@ fn slow_reader_survives_two_reroutes() {
         harness.break_upstream();
         harness.run_ticks(2 * HOLD_TICKS);
     }
+    harness.expect("link; HELLO", &[Reply(OK)]);
     assert_eq!(harness.replies(client).len(), 2 << 20);
-    harness.expect("link; GET k", &[]);
+    harness.expect("GET k", &[]);
 }
