@@ -294,13 +294,14 @@ pub(crate) fn lock_keeps_its_ttl_if_a_paused_leader_is_deposed_and_reelected() {
 /// of the key waits until the leader has written an entry with the current time.
 #[test]
 pub(crate) fn read_of_an_expired_key_waits_for_the_time_mark() {
-    let (mut cluster, leader, client) = Cluster::with_client(3);
-    assert_eq!(cluster.ask(leader, client, "SET k v PX 200"), "+OK");
-    cluster.wait(170);
-    assert_eq!(cluster.ask(leader, client, "GET k"), "$v");
-    cluster.pause_all(40);
-    assert_eq!(cluster.ask(leader, client, "GET k"), "$-1");
-    cluster.assert_equal();
+    for (mut cluster, leader, client) in [Cluster::with_client(3), Cluster::with_leases()] {
+        assert_eq!(cluster.ask(leader, client, "SET k v PX 200"), "+OK");
+        cluster.wait(170);
+        assert_eq!(cluster.ask(leader, client, "GET k"), "$v");
+        cluster.pause_all(40);
+        assert_eq!(cluster.ask(leader, client, "GET k"), "$-1");
+        cluster.assert_equal();
+    }
 }
 
 /// PITFALLS 84: a key expires on every node even if there are no reads and no writes.

@@ -225,6 +225,7 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
 async fn cluster_settings_change_under_load() {
     let mut cluster = start(3, |spec| {
         spec.peers = PeerSecurity::Plain;
+        spec.behaviour.reads = config::Reads::Lease;
         (spec.behaviour.lease_ms, spec.behaviour.phase1_ms) = (100, 200);
     })
     .await;

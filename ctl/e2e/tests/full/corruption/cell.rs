@@ -117,6 +117,8 @@ impl Experiment {
             spec.behaviour.segment_bytes = 64 << 10;
             // Speeds up the first election. No cell depends on which node is the leader.
             spec.behaviour.silence_ms = 600;
+            // Only a node with leases has the file `longest_lease_us`.
+            spec.behaviour.reads = config::Reads::Lease;
         });
         let mut experiment = Experiment { cluster, disk, keys, older: Contents::new() };
         experiment.skip("1000000.1.1.1.0");

@@ -113,9 +113,10 @@ impl Nodes {
                 census.others.push(*key);
                 reached.push(id);
             } else {
-                // Only a list can do without the node, once its peers report it as absent.
-                let ticks_max =
-                    if scope == Scope::Clients { self.hold_ticks } else { RETURN_TICKS };
+                // The node may be skipped once its peers report that they have lost it.
+                let may_skip =
+                    scope == Scope::Clients || node.exchange.occupancy == Occupancy::Exited;
+                let ticks_max = if may_skip { self.hold_ticks } else { RETURN_TICKS };
                 let is_lasting = node.lost_ticks > ticks_max;
                 let condition = node.condition.to_string();
                 census.gaps.push(node_gap(id, &node.address, &condition, is_lasting));
