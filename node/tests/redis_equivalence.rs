@@ -8,6 +8,7 @@
 //! see the data of earlier ones. Many commands are deliberately invalid. The tests ignore the parts
 //! of a reply that depend on the clock, or on an order that Redis does not define.
 
+mod coverage;
 mod frames;
 mod generate;
 mod ours;
@@ -413,6 +414,7 @@ fn missing_features_are_named_in_errors_and_are_not_listed() {
         ("JSON.SET", "JSON"),
         ("ft.search", "search"),
         ("VADD", "vector"),
+        ("ARSET", "arrays"),
         ("TS.ADD", "time series"),
         ("BF.ADD", "probabilistic"),
     ] {
@@ -447,7 +449,19 @@ fn specs() -> impl Iterator<Item = &'static Spec> {
 }
 
 /// Commands that Redis 8.0 does not have. Some are newer, and the others exist only in our server.
-const NOT_IN_REDIS_8_0: &[&str] = &["delex", "delifeq", "msetex", "setnext", "xackdel", "xdelex"];
+const NOT_IN_REDIS_8_0: &[&str] = &[
+    "delex",
+    "delifeq",
+    "digest",
+    "increx",
+    "msetex",
+    "setnext",
+    "xackdel",
+    "xcfgset",
+    "xdelex",
+    "xidmprecord",
+    "xnack",
+];
 
 /// `COMMAND INFO` must reply with the same information as Redis, because client libraries use it to
 /// route commands.

@@ -8,6 +8,7 @@ pub mod glob;
 pub mod inline;
 mod key_hash_slot;
 pub mod number;
+pub mod rdb;
 mod reply;
 mod request;
 mod writer;

@@ -291,7 +291,7 @@ impl<'a> Run<'a> {
         dry_run: Option<DryRun>,
         output: &mut Output<'_>,
     ) -> Option<Cost> {
-        if !rule!(WriteWithoutDryRunIsPostponed, true) {
+        if !rule!(WriteWithoutDryRunIsPostponed, store.version() >= 2) {
             return Some(self.write(store, command, output));
         }
         let Origin { applying, sender, protocol, .. } = self.origin;

@@ -63,6 +63,7 @@ pub use pubsub::SubscriberUpdate;
 pub use scripting::clear_compiled_scripts;
 pub use sentinel::switch_master_messages;
 pub use transaction::{LocalReply, Transaction, Watch};
+pub use unsupported::{OMISSIONS, Omission, omission};
 
 use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, for_display, wrong_number_of_arguments};
@@ -253,10 +254,8 @@ pub fn find(command: Command<'_>) -> Result<&'static Spec, Reply> {
 
 fn unknown_command(command: Command<'_>) -> Reply {
     let name = truncate_for_display(command.name(), 128);
-    if let Some(feature) = unsupported::missing_feature(&name) {
-        return Reply::error(format!(
-            "ERR unknown command '{name}': this store does not have {feature}. Keep such data in Redis"
-        ));
+    if let Some(reason) = omission(&name) {
+        return Reply::error(format!("ERR unknown command '{name}': {reason}"));
     }
     let mut arguments = String::new();
     for argument in command.words_after(1) {

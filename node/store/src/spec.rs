@@ -343,6 +343,10 @@ impl Spec {
         Spec { may_grow: true, consumption: Consumption::Takes, ..self }
     }
 
+    pub(crate) const fn since(self, since: u32) -> Spec {
+        Spec { since, ..self }
+    }
+
     pub(crate) const fn tips(self, tips: Text) -> Spec {
         Spec { tips, ..self }
     }

@@ -26,8 +26,12 @@ impl Real {
 
     /// Starts a server installed by `ctl/xtask/scripts/servers`. If it is not installed, prints a
     /// message to stderr and returns `None`.
-    #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
     pub(crate) fn start_named(name: &str) -> Option<Real> {
+        Real::start_with(name, &[])
+    }
+
+    #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
+    pub(crate) fn start_with(name: &str, options: &[&str]) -> Option<Real> {
         let mut directories = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
         let root = directories.find(|directory| directory.join("Cargo.lock").exists()).unwrap();
         let address = SocketAddr::from((own_address(), 7378));
@@ -37,6 +41,7 @@ impl Real {
             .args(["--save", "", "--appendonly", "no", "--databases", "16"])
             .args(["--enable-debug-command", "yes", "--dir"])
             .arg(dir.path())
+            .args(options)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn();

@@ -26,7 +26,7 @@ fn invalid_write_does_not_enter_the_log() {
         "MSET a 1 b",
         "MSETNX a 1 b",
         "SETRANGE k -1 v",
-        "DELEX k FOO v",
+        "DELEX k IFEQ",
         "INCRBY k x",
         "DECRBY k -9223372036854775808",
         "EXPIRE k 1 GT LT",

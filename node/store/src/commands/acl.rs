@@ -48,6 +48,7 @@ pub(super) fn denial<'a>(
     permissions: &Permissions,
     spec: &'static Spec,
     command: Command<'a>,
+    store_version: u32,
     budget: &Budget,
 ) -> Result<Option<Denial<'a>>, Limit> {
     if permissions.is_unrestricted() || spec.needs_no_permissions {
@@ -56,7 +57,7 @@ pub(super) fn denial<'a>(
     if !permissions.allows_command(spec.name, spec.categories, budget)? {
         return Ok(Some(Denial::Command(spec.name)));
     }
-    if let Some(key) = denied_key(permissions, spec, command, budget)? {
+    if let Some(key) = denied_key(permissions, spec, command, store_version, budget)? {
         return Ok(Some(Denial::Key(key)));
     }
     Ok(denied_channel(permissions, spec, command, budget)?.map(Denial::Channel))
@@ -66,13 +67,14 @@ fn denied_key<'a>(
     permissions: &Permissions,
     spec: &Spec,
     command: Command<'a>,
+    store_version: u32,
     budget: &Budget,
 ) -> Result<Option<&'a [u8]>, Limit> {
     if permissions.has_all_keys() {
         return Ok(None);
     }
     for keys in spec.keys {
-        let Some(needed) = keys.needed_access(command) else { continue };
+        let Some(needed) = keys.needed_access(command, store_version) else { continue };
         for key in keys.of(command) {
             if !permissions.allows_key(key, needed, budget)? {
                 return Ok(Some(key));
@@ -116,7 +118,9 @@ pub(super) fn ensure_permitted(
     if required!(PermissionsAreCheckedAtExecution, view.permissions().is_unrestricted()) {
         return Ok(());
     }
-    let Some(denial) = denial(view.permissions(), spec, command, view.budget())? else {
+    let Some(denial) =
+        denial(view.permissions(), spec, command, view.store.version(), view.budget())?
+    else {
         return Ok(());
     };
     let start = if view.execution.is_in_script { "ERR ACL failure in script:" } else { "NOPERM" };
@@ -169,7 +173,8 @@ fn denial_at_node<'a>(
     const TOO_LONG: &str =
         "ERR the check of the user's rules takes too long: use fewer or shorter keys";
     let budget = Budget::new(config::STEPS_MAX_DEFAULT as usize, 0);
-    denial(permissions, spec, command, &budget).map_err(|_| Reply::error(TOO_LONG))
+    denial(permissions, spec, command, crate::STORE_VERSION_NEWEST, &budget)
+        .map_err(|_| Reply::error(TOO_LONG))
 }
 
 /// Validates ACL rules supplied by an operator and normalizes their whitespace. This is the only

@@ -345,7 +345,7 @@ impl<'a> Operations<'a> {
     }
 }
 
-fn bitfield_access(command: Command<'_>) -> &'static str {
+fn bitfield_access(command: Command<'_>, _version: u32) -> &'static str {
     match Operations::new(command.words_after(2)).summary() {
         Ok(Summary { written_bytes: 0, .. }) => "RO access",
         _ => "RW access update",

@@ -23,11 +23,12 @@ const SUBCOMMANDS: &[Spec] = &[
     local("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
     local("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
     local("client|no-touch", 3, FLAGS, no_touch).with_effect(ConnectionEffect::Changes),
-    local("client|pause", -3, "admin noscript loading stale unsupported @connection", |_, _| {
-        Err(Reply::error(
-            "ERR CLIENT PAUSE is not supported: `paxosctl member lead` moves the leader without a pause",
-        ))
-    }),
+    local(
+        "client|pause",
+        -3,
+        "admin noscript loading stale unsupported @connection",
+        super::unsupported::reject,
+    ),
     local("client|reply", 3, FLAGS, reply).with_effect(ConnectionEffect::Changes),
     local("client|setinfo", 4, FLAGS, setinfo)
         .tips(TO_ALL_NODES)

@@ -1,5 +1,7 @@
 //! Commands that treat a string as a number, such as `INCR`.
 
+mod bounded;
+
 use super::long_double::LongDouble;
 use super::prelude::*;
 use crate::keyspace::Form;
@@ -13,6 +15,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("incr", 2, FLAGS, incr).keys_at(KEY),
     write("incrby", 3, FLAGS, incrby).keys_at(KEY),
     write("incrbyfloat", 3, FLAGS, incrbyfloat).keys_at(KEY),
+    write("increx", -2, FLAGS, bounded::increx).keys_at(KEY).since(4),
 ];
 
 /// Budget steps charged per digit of a float, because the longest floats have thousands of digits.

@@ -48,6 +48,8 @@ const STREAM: u8 = 21;
 const VALKEY_EXPIRING_HASH: u8 = 22;
 const EXPIRING_HASH: u8 = 24;
 const EXPIRING_HASH_IN_LISTPACK: u8 = 25;
+const REDIS_8_6_STREAM: u8 = 26;
+const REDIS_8_8_STREAM: u8 = 27;
 
 // A quicklist node holds either one large item or a listpack.
 const PLAIN_NODE: u64 = 1;
@@ -80,12 +82,13 @@ fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer
         Kind::Hash if elements.deadlines().next().is_some() => EXPIRING_HASH,
         Kind::Hash => HASH,
         Kind::SortedSet => SORTED_SET,
-        Kind::Stream => STREAM,
+        Kind::Stream => {
+            let release = stream::release_for(view, collection)?;
+            out.bytes(&[if release == Release::Redis8_8 { REDIS_8_8_STREAM } else { STREAM }])?;
+            return stream::dump(view, collection, release, out);
+        }
     };
     out.bytes(&[rdb_type])?;
-    if rdb_type == STREAM {
-        return stream::dump(view, collection, out);
-    }
     if rdb_type == EXPIRING_HASH {
         return hash::dump(view, &elements, out);
     }
@@ -171,6 +174,7 @@ fn restore_options(mut args: Args<'_>) -> Outcome<(bool, TimeFormat)> {
 
 fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
     let [rdb_type] = input.bytes()?;
+    let is_new = db.store.version() >= 4 && !input.is_from_valkey;
     let kind = match rdb_type {
         STRING => {
             let value = input.string()?;
@@ -181,6 +185,8 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
         REDIS_5_STREAM => return stream::restore(db, key, Release::Redis5, input),
         REDIS_7_STREAM => return stream::restore(db, key, Release::Redis7, input),
         STREAM => return stream::restore(db, key, Release::Redis7_2, input),
+        REDIS_8_6_STREAM if is_new => return stream::restore(db, key, Release::Redis8_6, input),
+        REDIS_8_8_STREAM if is_new => return stream::restore(db, key, Release::Redis8_8, input),
         EXPIRING_HASH => return hash::restore(db, key, Layout::Plain, input),
         EXPIRING_HASH_IN_LISTPACK => return hash::restore(db, key, Layout::Listpack, input),
         VALKEY_EXPIRING_HASH if input.is_from_valkey => {

@@ -43,7 +43,8 @@ pub(super) fn run_found(
     let (budget, count_before) = (execution.budget(), store.keyspace.recorded_count());
     let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
         store.atomically(|store| {
-            let db = Access::to(Db { store, execution });
+            let version = store.version();
+            let db = Access::to(Db { store, execution }, version);
             budget.for_command(|| {
                 // Reserve memory for one copy of the arguments, which a write may need to build the
                 // new value.
@@ -73,7 +74,9 @@ pub(super) fn read(
     ensure_permitted(view, spec, command)?;
     let (start, execution) = (reply.len_bytes(), view.execution);
     let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
-        view.budget().for_command(|| read(spec.arguments(command), Access::to(view), reply))
+        view.budget().for_command(|| {
+            read(spec.arguments(command), Access::to(view, view.store.version()), reply)
+        })
     });
     outcome.inspect_err(|_| discard(view, start, reply))
 }

@@ -66,7 +66,7 @@ fn getkeysandflags(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, 
     let command = CommandBuf::of(&argv[2..]);
     let (spec, command) = find_command_with_keys(command.as_command())?;
     let keys = spec.keys.iter().flat_map(|keys| {
-        let access = Reply::Set(Reply::statuses(keys.flags(command)));
+        let access = Reply::Set(Reply::statuses(keys.flags(command, crate::STORE_VERSION_NEWEST)));
         keys.of(command).map(move |key| Reply::Array(vec![Reply::bulk(key), access.clone()]))
     });
     Ok(Reply::Array(keys.collect()))

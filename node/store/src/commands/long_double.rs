@@ -22,6 +22,10 @@ pub(super) struct LongDouble {
 }
 
 impl LongDouble {
+    /// The largest finite number.
+    pub(super) const MAX: LongDouble =
+        LongDouble { mantissa: u64::MAX as i128, exponent: EXPONENT_TOP - MANTISSA_BITS };
+
     /// Returns `None` for invalid input and for numbers that overflow or underflow.
     pub(super) fn parse(text: &[u8]) -> Option<LongDouble> {
         if text.len() > TEXT_BYTES_MAX {
@@ -30,7 +34,9 @@ impl LongDouble {
         let (negative, text) = split_sign(text);
         let sign = if negative { Sign::Minus } else { Sign::Plus };
         match &text.to_ascii_lowercase()[..] {
-            b"inf" | b"infinity" => Some(LongDouble { mantissa: 1, exponent: INFINITE }),
+            b"inf" | b"infinity" => {
+                Some(LongDouble { mantissa: if negative { -1 } else { 1 }, exponent: INFINITE })
+            }
             [b'0', b'x', digits @ ..] => LongDouble::parse_finite(sign, digits, 16, b'p'),
             digits => LongDouble::parse_finite(sign, digits, 10, b'e'),
         }
@@ -56,6 +62,22 @@ impl LongDouble {
             _ => round_decimal(value, power - fraction.len() as i32),
         };
         rounded.filter(|number| number.mantissa != 0)
+    }
+
+    pub(super) fn is_finite(self) -> bool {
+        self.exponent != INFINITE
+    }
+
+    pub(super) fn negated(self) -> LongDouble {
+        LongDouble { mantissa: -self.mantissa, ..self }
+    }
+
+    pub(super) fn is_below(self, other: LongDouble) -> bool {
+        // An infinity counts as the first power of two that is not finite.
+        let [exponent, other_exponent] = [self, other].map(|it| it.exponent.min(EXPONENT_TOP));
+        let lower = exponent.min(other_exponent);
+        (BigInt::from(self.mantissa) << (exponent - lower))
+            < (BigInt::from(other.mantissa) << (other_exponent - lower))
     }
 
     /// Adds two numbers and rounds the result. Returns `None` if it is infinite or NaN.

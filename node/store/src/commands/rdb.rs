@@ -5,7 +5,6 @@
 //! is charged to the step budget.
 
 pub(super) mod listpack;
-mod lzf;
 pub(super) mod ziplist;
 
 use std::borrow::Cow;
@@ -14,6 +13,7 @@ use bytes::BufMut;
 use crc::{CRC_64_REDIS, Crc, Table};
 
 use super::prelude::*;
+use crate::resp::rdb::{Encoded, Input, NUMBER_32, NUMBER_64};
 use crate::state::Execution;
 
 /// The RDB version of Redis 7.0.
@@ -23,18 +23,8 @@ const VERSION: u16 = 10;
 const REDIS_8_VERSION: u16 = 14;
 const VALKEY_9_VERSION: u16 = 80;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-/// Maximum LZF expansion ratio: three bytes expand to at most 264.
-const EXPANSION_MAX: u64 = 88;
 /// Bytes processed per budget step. Checksumming and decompression are slower than copying.
 pub(super) const BYTES_PER_STEP: usize = 16;
-
-// The leading bytes of large numbers and of specially encoded strings.
-const NUMBER_32: u8 = 0x80;
-const NUMBER_64: u8 = 0x81;
-const STRING_I8: u8 = 0xc0;
-const STRING_I16: u8 = 0xc1;
-const STRING_I32: u8 = 0xc2;
-const STRING_LZF: u8 = 0xc3;
 
 pub(super) fn bad_format() -> Stop {
     error("ERR Bad data format")
@@ -56,7 +46,7 @@ pub(super) fn decode_signed(bytes: &[u8]) -> i64 {
 }
 
 pub(super) struct Reader<'a> {
-    rest: &'a [u8],
+    rest: Input<'a>,
     /// Valkey and Redis assign different encodings to RDB types 22 and above.
     pub(super) is_from_valkey: bool,
     execution: &'a Execution<'a>,
@@ -75,54 +65,34 @@ impl<'a> Reader<'a> {
             return Err(wrong());
         }
         let is_from_valkey = u16::from_le_bytes(*version) == VALKEY_9_VERSION;
-        Ok(Reader { rest, is_from_valkey, execution })
+        Ok(Reader { rest: Input(rest), is_from_valkey, execution })
     }
 
     pub(super) fn is_at_end(&self) -> bool {
-        self.rest.is_empty()
+        self.rest.0.is_empty()
     }
 
     pub(super) fn take(&mut self, length: u64) -> Outcome<&'a [u8]> {
-        self.rest.split_off(..length as usize).ok_or_else(bad_format)
+        self.rest.take(length).ok_or_else(bad_format)
     }
 
     pub(super) fn bytes<const N: usize>(&mut self) -> Outcome<[u8; N]> {
-        self.take(N as u64)?.try_into().map_err(|_| bad_format())
+        self.rest.bytes().ok_or_else(bad_format)
     }
 
     /// Reads a length or another unsigned integer.
     pub(super) fn number(&mut self) -> Outcome<u64> {
-        Ok(match self.bytes()? {
-            [short @ ..0x40] => short.into(),
-            [high @ ..NUMBER_32] => u16::from_be_bytes([high & 0x3f, self.bytes::<1>()?[0]]).into(),
-            [NUMBER_32] => u32::from_be_bytes(self.bytes()?).into(),
-            [NUMBER_64] => u64::from_be_bytes(self.bytes()?),
-            _ => return Err(bad_format()),
-        })
+        self.rest.number().ok_or_else(bad_format)
     }
 
     pub(super) fn string(&mut self) -> Outcome<Cow<'a, [u8]>> {
         self.execution.spend(1)?;
-        if self.rest.first().is_some_and(|first| *first < STRING_I8) {
-            let length = self.number()?;
-            return self.take(length).map(Cow::Borrowed);
+        let encoded = self.rest.string().ok_or_else(bad_format)?;
+        if let Encoded::Compressed { length, .. } = encoded {
+            self.execution.budget().hold(length)?;
+            self.execution.spend(length / BYTES_PER_STEP)?;
         }
-        match self.bytes()? {
-            [STRING_I8] => Ok(decimal(decode_signed(self.take(1)?))),
-            [STRING_I16] => Ok(decimal(decode_signed(self.take(2)?))),
-            [STRING_I32] => Ok(decimal(decode_signed(self.take(4)?))),
-            [STRING_LZF] => self.compressed_string().map(Cow::Owned),
-            _ => Err(bad_format()),
-        }
-    }
-
-    fn compressed_string(&mut self) -> Outcome<Vec<u8>> {
-        let (compressed_length, length) = (self.number()?, self.number()?);
-        let compressed = self.take(compressed_length)?;
-        require(length <= EXPANSION_MAX * compressed_length)?;
-        self.execution.budget().hold(length as usize)?;
-        self.execution.spend(length as usize / BYTES_PER_STEP)?;
-        lzf::decompress(compressed, length as usize).ok_or_else(bad_format)
+        encoded.decode().ok_or_else(bad_format)
     }
 }
 

@@ -51,9 +51,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 const SCRIPT: &[Spec] = &[
-    local("script|debug", 3, "noscript @scripting", |_, _| {
-        Err(Reply::error("ERR scripts cannot be debugged here: debug them on a Redis server"))
-    }),
+    local("script|debug", 3, "noscript unsupported @scripting", super::unsupported::reject),
     read("script|exists", -3, "noscript @scripting", exists)
         .tips("request_policy:all_shards response_policy:agg_logical_and"),
     write("script|flush", -2, "noscript @scripting", flush).tips(EVERYWHERE),

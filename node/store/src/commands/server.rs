@@ -50,11 +50,12 @@ const CONFIG: &[Spec] = &[
         .with_variant(EVENTS, &GET_EVENTS),
     local("config|resetstat", 2, "admin noscript loading stale", config_resetstat)
         .tips(TO_ALL_NODES),
-    local("config|rewrite", 2, "admin noscript loading stale unsupported", |_, _| {
-        Err(Reply::error(
-            "ERR CONFIG REWRITE is not supported: change the settings, and run `paxosctl up`",
-        ))
-    })
+    local(
+        "config|rewrite",
+        2,
+        "admin noscript loading stale unsupported",
+        super::unsupported::reject,
+    )
     .tips(TO_ALL_NODES),
     local("config|set", -4, "admin noscript loading stale", config_set)
         .tips(TO_ALL_NODES)

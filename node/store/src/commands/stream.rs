@@ -2,17 +2,20 @@
 
 mod block;
 mod claim;
+mod counters;
 mod deletion;
 mod editor;
 mod entries;
 mod groups;
 mod id;
+mod idempotency;
 mod info;
 mod layout;
 pub(super) mod payload;
 mod pending;
 pub(super) mod reading;
 mod references;
+mod release;
 mod trim;
 pub(super) mod waiting;
 
@@ -40,6 +43,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[key(1, "RW delete")])
         .for_consumers()
         .tips(NONDETERMINISTIC),
+    write("xcfgset", -2, FAST_WRITE, idempotency::xcfgset).keys_at(&[key(1, "RW update")]).since(4),
     write("xclaim", -6, FAST_WRITE, claim::xclaim)
         .keys_at(&[key(1, "RW update")])
         .for_consumers()
@@ -47,8 +51,15 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("xdel", -3, FAST_WRITE, deletion::xdel).keys_at(&[key(1, "RW delete")]),
     write("xdelex", -5, FAST_WRITE, deletion::xdelex).keys_at(&[key(1, "RW delete")]),
     container("xgroup", XGROUP),
+    write("xidmprecord", 5, GROWS, idempotency::xidmprecord)
+        .keys_at(&[key(1, "RW update")])
+        .since(4),
     container("xinfo", XINFO),
     read("xlen", 2, "readonly fast @stream", entries::xlen).keys_at(&[key(1, "RO")]),
+    write("xnack", -7, FAST_WRITE, release::xnack)
+        .keys_at(&[key(1, "RW update")])
+        .for_consumers()
+        .since(4),
     read("xpending", -3, READ, pending::xpending)
         .keys_at(&[key(1, "RO access")])
         .tips(NONDETERMINISTIC),

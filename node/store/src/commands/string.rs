@@ -1,8 +1,11 @@
 //! String commands. Those that treat a string as a number are in `counter.rs`.
 
+mod condition;
+
+use self::condition::{Condition, delex, delifeq, digest};
 use super::expiry::{TimeFormat, invalid_time_error};
 use super::prelude::*;
-use crate::keyspace::{Form, WrongType};
+use crate::keyspace::Form;
 use crate::resp::Command;
 use crate::spec::{Begin, Find};
 
@@ -15,6 +18,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("append", 3, GROWS_FAST, append).keys_at(&[key(1, "RW insert")]),
     write("delex", -2, "write fast @string", delex).keys_at(DELETED),
     write("delifeq", 3, "write fast @string", delifeq).keys_at(DELETED),
+    read("digest", 2, "readonly fast @string", digest).keys_at(READ).since(4),
     read("get", 2, "readonly fast @string", get).keys_at(READ),
     write("getdel", 2, "write fast @string", getdel).keys_at(DELETED),
     write("getex", -2, "write fast @string", getex).keys_at(&[Keys {
@@ -94,33 +98,6 @@ fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
 
 // ---- SET and its variants ---------------------------------------------------------------------
 
-#[derive(Clone, Copy, Default, PartialEq)]
-enum Condition<'a> {
-    #[default]
-    Always,
-    IfAbsent,
-    IfPresent,
-    /// The key exists and has this value.
-    IfEqual(&'a [u8]),
-    /// The key does not exist or has a different value.
-    IfDifferent(&'a [u8]),
-}
-
-impl Condition<'_> {
-    /// Whether the key satisfies this condition. `record` is `None` if the key does not exist. Only
-    /// the value comparisons require the key to hold a string.
-    fn holds(self, record: Option<&Record>) -> Result<bool, WrongType> {
-        let value = || record.map(|record| Ok(record.string()?.value)).transpose();
-        Ok(match self {
-            Condition::Always => true,
-            Condition::IfAbsent => record.is_none(),
-            Condition::IfPresent => record.is_some(),
-            Condition::IfEqual(wanted) => value()? == Some(wanted),
-            Condition::IfDifferent(unwanted) => value()? != Some(unwanted),
-        })
-    }
-}
-
 /// The options of `SET`, `MSETEX` or `GETEX`.
 #[derive(Default)]
 struct Options<'a> {
@@ -134,17 +111,13 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Parses the options. `IFEQ` was introduced in Valkey 8.1 and Redis 8.4, and `IFNE` in Redis
-    /// 8.4.
-    fn parse(mut args: Args<'a>) -> Outcome<Options<'a>> {
-        use Condition::{Always, IfAbsent, IfDifferent, IfEqual, IfPresent};
+    fn parse(mut args: Args<'a>, version: u32) -> Outcome<Options<'a>> {
+        use Condition::{Always, IfAbsent, IfPresent};
         let mut parsed = Options::default();
         while let Some(option) = args.keyword() {
             match (&option[..], parsed.condition) {
                 (b"nx", Always | IfAbsent) => parsed.condition = IfAbsent,
                 (b"xx", Always | IfPresent) => parsed.condition = IfPresent,
-                (b"ifeq", Always) => parsed.condition = IfEqual(args.word()?),
-                (b"ifne", Always) => parsed.condition = IfDifferent(args.word()?),
                 (b"get", _) => parsed.get = true,
                 (b"keepttl", _) => parsed.keep_ttl = true,
                 (b"persist", _) => parsed.persist = true,
@@ -152,6 +125,10 @@ impl<'a> Options<'a> {
                 (b"px", _) => parsed.set_time(TimeFormat::MS, args.word()?)?,
                 (b"exat", _) => parsed.set_time(TimeFormat::UNIX_SECONDS, args.word()?)?,
                 (b"pxat", _) => parsed.set_time(TimeFormat::UNIX_MS, args.word()?)?,
+                (name, Always) => {
+                    let comparison = Condition::comparison(name, args.word()?, version);
+                    parsed.condition = comparison.ok_or_else(syntax_error)?;
+                }
                 _ => return Err(syntax_error()),
             }
         }
@@ -176,17 +153,18 @@ impl<'a> Options<'a> {
     }
 }
 
-fn set_key_access(command: Command<'_>) -> &'static str {
+fn set_key_access(command: Command<'_>, version: u32) -> &'static str {
     let reads = |option: &[u8]| {
-        ["get", "ifeq", "ifne"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()))
+        option.eq_ignore_ascii_case(b"get") || Condition::comparison(option, b"", version).is_some()
     };
     if command.words_after(3).any(reads) { "RW access update" } else { "OW update" }
 }
 
-/// `SET key value [NX | XX | IFEQ old | IFNE old] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+/// `SET key value [NX | XX | IFEQ old | IFNE old | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms |
+/// EXAT s | PXAT ms | KEEPTTL]`
 fn set(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (command, [key, value]) = (args.command_name(), args.words()?);
-    match Options::parse(args)? {
+    match Options::parse(args, db.version())? {
         Options { persist: true, .. } => Err(syntax_error()),
         options => set_with(db, [command, key, value], options, reply),
     }
@@ -222,6 +200,7 @@ fn set_with(
     options.deadline(command, 0)?;
     let mut db = db.open()?;
     let deadline = options.deadline(command, db.view().now_ms())?;
+    condition.charge(&mut db, key)?;
     let needs_old = condition != Condition::Always || keep_ttl || get;
     let old = if needs_old { db.find(key) } else { None };
     let is_met = condition.holds(old)?;
@@ -249,7 +228,8 @@ fn set_with(
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
 fn getex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let (command, key, options) = (args.command_name(), args.word()?, Options::parse(args)?);
+    let (command, key, options) =
+        (args.command_name(), args.word()?, Options::parse(args, db.version())?);
     if options.condition != Condition::Always || options.get || options.keep_ttl {
         return Err(syntax_error());
     }
@@ -292,10 +272,8 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     let count = parse_i64(args.word()?).filter(|count| (1..=i32::MAX.into()).contains(count));
     let count = count.ok_or(error("ERR invalid numkeys value"))? as usize;
     let words = args.take_command(2 * count).ok_or(error("ERR wrong number of key-value pairs"))?;
-    let (pairs, options) = (pairs(words.words())?, Options::parse(args)?);
-    let has_comparison =
-        matches!(options.condition, Condition::IfEqual(_) | Condition::IfDifferent(_));
-    if has_comparison || options.get || options.persist {
+    let (pairs, options) = (pairs(words.words())?, Options::parse(args, db.version())?);
+    if options.condition.is_comparison() || options.get || options.persist {
         return Err(syntax_error());
     }
     // Validate before `db.open()`, so that an invalid expiration time is rejected before the
@@ -380,35 +358,5 @@ fn getdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     let (key, mut db) = (args.word()?, db.open()?);
     reply.bulk_or_null(db.string(key)?.map(|old| old.value));
     db.delete(key)?;
-    Ok(())
-}
-
-/// `DELIFEQ key value` (Valkey 9)
-fn delifeq(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let [key, value] = args.words()?;
-    delete_if(db.open()?, key, Condition::IfEqual(value), reply)
-}
-
-/// `DELEX key [IFEQ value | IFNE value]` (Redis 8.4)
-fn delex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let key = args.word()?;
-    let condition = match args.len() {
-        0 => Condition::Always,
-        2 if args.flag("ifeq") => Condition::IfEqual(args.word()?),
-        2 if args.flag("ifne") => Condition::IfDifferent(args.word()?),
-        2 => return Err(syntax_error()),
-        _ => return Err(wrong_number_of_arguments(&args)),
-    };
-    delete_if(db.open()?, key, condition, reply)
-}
-
-fn delete_if(
-    mut db: Db<'_>,
-    key: &[u8],
-    condition: Condition<'_>,
-    reply: &mut ReplyWriter,
-) -> Outcome {
-    let is_met = condition.holds(db.find(key))?;
-    reply.integer((is_met && db.delete(key)?).into());
     Ok(())
 }

@@ -11,22 +11,30 @@
 //! early at [`Access::open`]. The code before that point thus validates the command, and an invalid
 //! command never reaches the log. The second call gets the store.
 
-use crate::state::{Outcome, Stop};
+use crate::state::{Outcome, STORE_VERSION_NEWEST, Stop};
 
 /// A command's access to the store.
-pub struct Access<T>(Option<T>);
+pub struct Access<T> {
+    store: Option<T>,
+    version: u32,
+}
 
 impl<T> Access<T> {
     /// No store access. Passed to a handler when it is called only to validate the arguments.
-    pub(crate) const NONE: Access<T> = Access(None);
+    pub(crate) const NONE: Access<T> = Access { store: None, version: STORE_VERSION_NEWEST };
 
-    pub(crate) fn to(store: T) -> Access<T> {
-        Access(Some(store))
+    pub(crate) fn to(store: T, version: u32) -> Access<T> {
+        Access { store: Some(store), version }
+    }
+
+    /// The store version whose options the command accepts. Validation accepts those of the newest.
+    pub(crate) fn version(&self) -> u32 {
+        self.version
     }
 
     /// Returns the store, or an early-exit error during validation. Validate the arguments before
     /// calling this.
     pub(crate) fn open(self) -> Outcome<T> {
-        self.0.ok_or(Stop::Valid)
+        self.store.ok_or(Stop::Valid)
     }
 }

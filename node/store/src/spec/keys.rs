@@ -4,8 +4,9 @@ use crate::permissions::KeyAccess;
 use crate::resp::Command;
 use crate::resp::number::parse_u64;
 
-/// Returns a key specification's flags for an invocation with these arguments.
-type AccessOf = fn(Command<'_>) -> &'static str;
+/// Returns a key specification's flags for an invocation with these arguments, in this store
+/// version.
+type AccessOf = fn(Command<'_>, u32) -> &'static str;
 
 /// A Redis key specification: describes one group of keys among a command's arguments.
 #[derive(Clone, Copy, Debug)]
@@ -58,15 +59,21 @@ impl Keys {
         Keys { begin, find, access, access_of: None, notes: "" }
     }
 
-    pub(crate) fn flags(&self, command: Command<'_>) -> impl Iterator<Item = &'static str> + use<> {
-        self.access_of.map_or(self.access, |access_of| access_of(command)).split_ascii_whitespace()
+    pub(crate) fn flags(
+        &self,
+        command: Command<'_>,
+        version: u32,
+    ) -> impl Iterator<Item = &'static str> + use<> {
+        self.access_of
+            .map_or(self.access, |access_of| access_of(command, version))
+            .split_ascii_whitespace()
     }
 
     /// Returns the access that a user's ACL rules must grant for these keys, or `None` if they are
     /// channels.
-    pub(crate) fn needed_access(&self, command: Command<'_>) -> Option<KeyAccess> {
+    pub(crate) fn needed_access(&self, command: Command<'_>, version: u32) -> Option<KeyAccess> {
         let mut needed = KeyAccess { reads: false, writes: false };
-        for flag in self.flags(command) {
+        for flag in self.flags(command, version) {
             match flag {
                 "access" => needed.reads = true,
                 "insert" | "update" | "delete" => needed.writes = true,

@@ -101,11 +101,17 @@ impl Store {
         let index = shard_of(self.keyspace.secret, id);
         let shard = &self.sessions.shards[index];
         if shard.len() >= SHARD_SESSIONS_MAX {
-            let position = self.eviction_candidate(shard, user_id).ok_or(TooManySessions)?;
+            let position =
+                self.eviction_candidate(shard, self.owner(user_id)).ok_or(TooManySessions)?;
             self.sessions.remove(index, position);
         }
         self.use_sequence_number(ChunkId { session: id, number: 0 }, false, user_id);
         Ok(())
+    }
+
+    /// In store version 1, sessions do not belong to users.
+    fn owner(&self, user_id: UserId) -> UserId {
+        if self.version() >= 2 { user_id } else { UserId::OPEN }
     }
 
     /// Returns the index of the session to evict from a full shard in favor of a new session for
@@ -196,7 +202,7 @@ impl Store {
             last_number: id.number,
             was_executed,
             used_ms: self.time_ms,
-            user_id,
+            user_id: self.owner(user_id),
         };
         self.sessions.put(self.keyspace.secret, session);
     }

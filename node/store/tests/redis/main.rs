@@ -32,4 +32,5 @@ mod sort;
 mod sorted_set;
 mod stream;
 mod stream_queues;
+mod stream_retries;
 mod string;

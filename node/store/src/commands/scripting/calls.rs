@@ -124,7 +124,14 @@ impl<'a> Calls<'a> {
         let Some(spec) = self.find(words.as_command()) else { return Ok(None) };
         let view = View { store: self.target.store(), execution: self.outer };
         Ok(Some(
-            acl::denial(view.permissions(), spec, words.as_command(), view.budget())?.is_none(),
+            acl::denial(
+                view.permissions(),
+                spec,
+                words.as_command(),
+                view.store.version(),
+                view.budget(),
+            )?
+            .is_none(),
         ))
     }
 
@@ -217,7 +224,7 @@ impl<'a> Calls<'a> {
                 let parts = [(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()];
                 Reply::Array(Reply::bulks(parts)).write(reply);
             }
-            ("info", count) => {
+            ("info", count) if self.target.store().version() >= 2 => {
                 self.outer.spend(INFO_STEPS)?;
                 self.outer.budget().hold_items::<&[u8]>(count)?;
                 info::info_for_script(self.target.store(), &Vec::from_iter(args)).write(reply);

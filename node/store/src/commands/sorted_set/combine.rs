@@ -28,6 +28,8 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the inputs that have the member.
+    Count,
 }
 
 #[derive(Clone, Copy)]
@@ -52,11 +54,12 @@ struct Combination<'a> {
 }
 
 impl Aggregate {
-    fn parse(args: &mut Args<'_>) -> Outcome<Aggregate> {
+    fn parse(args: &mut Args<'_>, version: u32) -> Outcome<Aggregate> {
         match args.keyword().as_deref() {
             Some(b"sum") => Ok(Aggregate::Sum),
             Some(b"min") => Ok(Aggregate::Min),
             Some(b"max") => Ok(Aggregate::Max),
+            Some(b"count") if version >= 4 => Ok(Aggregate::Count),
             _ => Err(syntax_error()),
         }
     }
@@ -65,7 +68,7 @@ impl Aggregate {
     /// between architectures.
     fn apply(self, total: f64, next: f64) -> f64 {
         match self {
-            Aggregate::Sum => zero_if_nan(total + next),
+            Aggregate::Sum | Aggregate::Count => zero_if_nan(total + next),
             Aggregate::Min if next < total => next,
             Aggregate::Max if next > total => next,
             Aggregate::Min | Aggregate::Max => total,
@@ -87,12 +90,15 @@ impl<'a> Input<'a> {
     }
 
     /// Returns an element's weighted score, given its stored value. Infinity times zero gives NaN.
-    fn weighted_score(self, value: &[u8]) -> f64 {
-        if self.set.kind() == Kind::Set { self.weight } else { self.weight * score(value) }
+    fn weighted_score(self, value: &[u8], aggregate: Aggregate) -> f64 {
+        let counts_as_one = self.set.kind() == Kind::Set || matches!(aggregate, Aggregate::Count);
+        if counts_as_one { self.weight } else { self.weight * score(value) }
     }
 
-    fn members(self) -> impl Iterator<Item = Member<'a>> {
-        self.set.iter().map(move |[name, value]| (name, zero_if_nan(self.weighted_score(value))))
+    fn members(self, aggregate: Aggregate) -> impl Iterator<Item = Member<'a>> {
+        self.set
+            .iter()
+            .map(move |[name, value]| (name, zero_if_nan(self.weighted_score(value, aggregate))))
     }
 }
 
@@ -135,7 +141,9 @@ impl<'a> Combination<'a> {
                             parse_double(args.word()?, "ERR weight value is not a float")?;
                     }
                 }
-                b"aggregate" if computes_scores => self.aggregate = Aggregate::parse(&mut args)?,
+                b"aggregate" if computes_scores => {
+                    self.aggregate = Aggregate::parse(&mut args, self.view.store.version())?;
+                }
                 b"withscores" if output == Output::List => self.with_scores = true,
                 b"limit" if output == Output::Count => {
                     let limit = parse_i64(args.word()?).and_then(|it| usize::try_from(it).ok());
@@ -160,7 +168,7 @@ impl<'a> Combination<'a> {
     /// Returns the union of `inputs`, with aggregated scores.
     fn totals(&self, inputs: &[Input<'a>]) -> Outcome<BTreeMap<&'a [u8], f64>> {
         let mut totals = BTreeMap::new();
-        for (name, score) in inputs.iter().flat_map(|input| input.members()) {
+        for (name, score) in inputs.iter().flat_map(|input| input.members(self.aggregate)) {
             self.view.spend(lookup_steps(name))?;
             match totals.entry(name) {
                 Entry::Occupied(mut total) => {
@@ -177,12 +185,12 @@ impl<'a> Combination<'a> {
 
     fn intersection(&self) -> Outcome<Vec<Member<'a>>> {
         let mut members = Vec::new();
-        'members: for (name, mut total) in self.inputs[0].members() {
+        'members: for (name, mut total) in self.inputs[0].members(self.aggregate) {
             self.view.spend(lookup_steps(name))?;
             for input in &self.inputs[1..] {
                 self.view.spend(lookup_steps(name))?;
                 let Some(value) = input.set.get(name) else { continue 'members };
-                total = self.aggregate.apply(total, input.weighted_score(value));
+                total = self.aggregate.apply(total, input.weighted_score(value, self.aggregate));
             }
             self.view.budget().push(&mut members, (name, total))?;
             if members.len() == self.limit {
@@ -267,12 +275,12 @@ pub(super) fn zintercard(
     Ok(())
 }
 
-/// `ZUNION numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZUNION numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`
 pub(super) fn zunion(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     list(args, Operation::Union, view, reply)
 }
 
-/// `ZINTER numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZINTER numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`
 pub(super) fn zinter(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     list(args, Operation::Intersection, view, reply)
 }
@@ -282,12 +290,12 @@ pub(super) fn zdiff(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWri
     list(args, Operation::Difference, view, reply)
 }
 
-/// `ZUNIONSTORE destination numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX]`
+/// `ZUNIONSTORE destination numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX | COUNT]`
 pub(super) fn zunionstore(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     store(args, Operation::Union, db, reply)
 }
 
-/// `ZINTERSTORE destination numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX]`
+/// `ZINTERSTORE destination numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX | COUNT]`
 pub(super) fn zinterstore(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     store(args, Operation::Intersection, db, reply)
 }

@@ -87,7 +87,7 @@ impl Claim<'_> {
             None if self.is_forced => 1,
             _ => return Ok(Attempt::Skipped),
         };
-        let new_count = old_count.wrapping_add((!self.just_ids).into());
+        let new_count = if self.just_ids { old_count } else { editor.count_delivery(old_count) };
         let pending = Pending {
             owner: editor.activate_consumer(group, self.consumer)?,
             delivered_ms: clock.now_ms.saturating_sub(self.new_idle_ms),

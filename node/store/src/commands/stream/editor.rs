@@ -15,6 +15,7 @@ pub(super) struct StreamEditor<'a, 'b> {
     elements: &'a mut Editor<'b>,
     execution: &'a Execution<'a>,
     pub(super) clock: Clock,
+    store_version: u32,
     has_new_consumer: bool,
 }
 
@@ -25,9 +26,16 @@ pub(super) fn edit<T>(
     event: &str,
     change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
 ) -> Outcome<T> {
-    let (execution, clock) = (db.execution, Clock::of(db.view()));
+    let (execution, clock, store_version) =
+        (db.execution, Clock::of(db.view()), db.store.version());
     db.edit(key, Kind::Stream, event, |elements| {
-        change(&mut StreamEditor { elements, execution, clock, has_new_consumer: false })
+        change(&mut StreamEditor {
+            elements,
+            execution,
+            clock,
+            store_version,
+            has_new_consumer: false,
+        })
     })
 }
 
@@ -37,9 +45,16 @@ pub(super) fn edit_silently<T>(
     key: &[u8],
     change: impl FnOnce(&mut StreamEditor<'_, '_>) -> Outcome<T>,
 ) -> Outcome<T> {
-    let (execution, clock) = (db.execution, Clock::of(db.view()));
+    let (execution, clock, store_version) =
+        (db.execution, Clock::of(db.view()), db.store.version());
     db.edit_silently(key, Kind::Stream, |elements| {
-        change(&mut StreamEditor { elements, execution, clock, has_new_consumer: false })
+        change(&mut StreamEditor {
+            elements,
+            execution,
+            clock,
+            store_version,
+            has_new_consumer: false,
+        })
     })
 }
 
@@ -67,12 +82,12 @@ impl<'a> StreamEditor<'a, '_> {
         Stream { elements: self.elements.view(), execution: self.execution }
     }
 
-    fn set(&mut self, name: &Name, value: &[u8]) -> Outcome {
+    pub(super) fn set(&mut self, name: &Name, value: &[u8]) -> Outcome {
         self.elements.set(name.bytes(), value)?;
         Ok(())
     }
 
-    fn encode(&mut self, name: &Name, value: impl BorshSerialize) -> Outcome {
+    pub(super) fn encode(&mut self, name: &Name, value: impl BorshSerialize) -> Outcome {
         let mut bytes = Vec::with_capacity(64);
         value.serialize(&mut bytes).expect("writing to a Vec cannot fail");
         self.set(name, &bytes)
@@ -154,6 +169,9 @@ impl<'a> StreamEditor<'a, '_> {
         for consumer in Vec::from_iter(consumers.into_iter().map(|(name, _)| name.to_vec())) {
             self.remove_consumer(group, &consumer)?;
         }
+        for id in self.view().first_ids(self.view().ranks(&group.unowned()), usize::MAX)? {
+            self.remove_pending(group, id)?;
+        }
         self.remove(&Section::Groups.name().and(name))?;
         Ok(())
     }
@@ -217,6 +235,18 @@ impl<'a> StreamEditor<'a, '_> {
         self.set(&Section::PendingOfConsumer.of(pending.owner).and_id(id), &[])?;
         self.set(&group.delivered_at(pending.delivered_ms).and_id(id), &[])?;
         self.encode(&group.pending().and_id(id), pending)
+    }
+
+    /// Makes an entry pending without an owner. Any consumer can claim it at once, after the entries
+    /// that became unowned earlier.
+    pub(super) fn set_unowned(&mut self, group: Group, id: Id, delivery_count: i64) -> Outcome {
+        let delivered_ms = i64::MIN.saturating_add_unsigned(self.allocate_id()?);
+        self.set_pending(group, id, Pending { owner: group.number, delivered_ms, delivery_count })
+    }
+
+    /// Returns the delivery count after one more delivery. `XNACK FATAL` sets the highest count.
+    pub(super) fn count_delivery(&self, count: i64) -> i64 {
+        if self.store_version >= 4 { count.saturating_add(1) } else { count.wrapping_add(1) }
     }
 
     /// Removes an entry from the consumer group's pending entries list. Returns false if it was not

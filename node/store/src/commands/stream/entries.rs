@@ -2,23 +2,32 @@
 
 use super::editor::{edit, edit_silently};
 use super::id::{Id, NewId};
+use super::idempotency::{Idempotency, Requested, Token, content_id};
 use super::layout::Stream;
 use super::trim::Trim;
 use crate::commands::prelude::*;
 
 /// `XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] [KEEPREF|DELREF|ACKED]
-/// *|id field value …`
+/// [IDMP producer idempotency-id | IDMPAUTO producer] *|id field value …`
 pub(super) fn xadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let key = args.word()?;
     let (mut trim, mut must_exist) = (Trim::default(), false);
+    let mut requested = None;
     loop {
         if args.flag("nomkstream") {
             must_exist = true;
-        } else if !trim.read_option(&mut args)? {
+        } else if !(trim.read_option(&mut args)?
+            || db.version() >= 4 && Requested::read_option(&mut requested, &mut args)?)
+        {
             break;
         }
     }
     let new_id = args.next().map(NewId::parse).transpose()?;
+    if requested.is_some() && new_id.is_some_and(|it| it != NewId::Automatic) {
+        return Err(error(
+            "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+        ));
+    }
     trim.check(false)?;
     let has_pairs = !args.is_empty() && args.len().is_multiple_of(2);
     let new_id = new_id.filter(|_| has_pairs).ok_or_else(|| wrong_number_of_arguments(&args))?;
@@ -26,6 +35,24 @@ pub(super) fn xadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
         return Err(error("ERR The ID specified in XADD must be greater than 0-0"));
     }
     let mut db = db.open()?;
+    let derived_id;
+    let token = match requested {
+        Some(Requested { producer, idempotency_id: Some(idempotency_id) }) => {
+            Some(Token { producer, idempotency_id })
+        }
+        Some(Requested { producer, idempotency_id: None }) => {
+            db.view().spend(args.len() + args.rest().encoded().len() / STEP_BYTES)?;
+            derived_id = content_id(pairs(args.clone())?);
+            Some(Token { producer, idempotency_id: &derived_id })
+        }
+        None => None,
+    };
+    if let Some(token) = token
+        && let Some(id) = count_duplicate(&mut db, key, token)?
+    {
+        id.write(reply);
+        return Ok(());
+    }
     let trimmed_count = edit(&mut db, key, "xadd", |editor| {
         if must_exist && !editor.view().exists() {
             reply.null();
@@ -38,12 +65,25 @@ pub(super) fn xadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
         editor.add_entry(header.last_id, args.rest())?;
         header.last_id.write(reply);
         editor.set_header(header)?;
+        if let Some(token) = token {
+            Idempotency::of(editor.view())?.add(editor, token, header.last_id)?;
+        }
         trim.apply(editor)
     })?;
     if trimmed_count > 0 {
         db.notify(Class::Stream, "xtrim", key);
     }
     Ok(())
+}
+
+/// If this `XADD` is a retry, counts it and returns the ID of the entry that was added before.
+fn count_duplicate(db: &mut Db<'_>, key: &[u8], token: Token<'_>) -> Outcome<Option<Id>> {
+    edit_silently(db, key, |editor| {
+        let mut idempotency = Idempotency::of(editor.view())?;
+        let Some(id) = idempotency.entry_id(editor, token)? else { return Ok(None) };
+        idempotency.duplicate_count = idempotency.duplicate_count.wrapping_add(1);
+        idempotency.store(editor).map(|()| Some(id))
+    })
 }
 
 /// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`

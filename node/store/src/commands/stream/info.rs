@@ -1,9 +1,11 @@
 //! The `XINFO` subcommands.
 
 use super::block::ENTRIES_MAX;
+use super::counters::Counters;
 use super::groups::{require_group, subcommand_error};
 use super::id::Id;
-use super::layout::{Clock, Consumer, Counters, Group, Name, Section, Stream, corruption_error};
+use super::idempotency::Idempotency;
+use super::layout::{Clock, Consumer, Group, Name, Section, Stream, corruption_error};
 use crate::commands::prelude::*;
 
 /// The default `COUNT` of `XINFO STREAM key FULL`.
@@ -81,8 +83,16 @@ pub(super) fn stream(
     let view = view.open()?;
     let stream = require_stream(view, args.word()?)?;
     let (full_count, counters) = (read_full_count(args)?, stream.counters()?);
-    reply.map(if full_count.is_some() { 9 } else { 10 });
+    // Some libraries reject a field that they do not know, so those of newer Redis releases appear
+    // only for a stream that uses the feature.
+    let idempotency = Idempotency::find(stream)?;
+    reply.map(if full_count.is_some() { 9 } else { 10 } + idempotency.map_or(0, |_| 6));
     write_counters(&counters, reply);
+    if let Some(idempotency) = idempotency {
+        for (name, value) in idempotency.fields(stream, Clock::of(view))? {
+            field(reply, name).integer(value as i64);
+        }
+    }
     if let Some(count) = full_count {
         return FullInfo { stream, counters, clock: Clock::of(view), count }.write(reply);
     }
@@ -140,9 +150,14 @@ impl FullInfo<'_> {
         let groups = self.stream.list_by_name::<Group>(&Section::Groups.name())?;
         field(reply, "groups").array(groups.len());
         for (name, group) in groups {
-            reply.map(7);
+            let unowned_count = self.stream.ranks(&group.unowned()).len();
+            reply.map(7 + usize::from(unowned_count > 0));
             field(reply, "name").bulk(name);
             write_progress(&self.counters, group, reply);
+            field(reply, "pel-count").count(self.stream.ranks(&group.pending()).len());
+            if unowned_count > 0 {
+                field(reply, "nacked-count").count(unowned_count);
+            }
             self.write_pending(group, &group.pending(), true, reply)?;
             self.write_consumers(group, reply)?;
         }
@@ -157,12 +172,13 @@ impl FullInfo<'_> {
             field(reply, "name").bulk(name);
             field(reply, "seen-time").integer(self.clock.unix_ms(consumer.seen_ms));
             field(reply, "active-time").integer(consumer.active_unix_ms(self.clock));
+            field(reply, "pel-count").count(self.stream.ranks(&consumer.pending()).len());
             self.write_pending(group, &consumer.pending(), false, reply)?;
         }
         Ok(())
     }
 
-    /// Writes the `pel-count` and `pending` fields of a group or consumer.
+    /// Writes the `pending` field of a group or consumer.
     fn write_pending(
         &self,
         group: Group,
@@ -171,16 +187,15 @@ impl FullInfo<'_> {
         reply: &mut ReplyWriter,
     ) -> Outcome {
         let ranks = self.stream.ranks(prefix);
-        field(reply, "pel-count").count(ranks.len());
         field(reply, "pending").array(ranks.len().min(self.count));
         for id in self.stream.ids(ranks).take(self.count) {
             let pending = self.stream.pending(group, id)?.ok_or_else(corruption_error)?;
             reply.array(3 + usize::from(with_owners));
             id.write(reply);
             if with_owners {
-                reply.bulk(self.stream.owner_name(pending)?);
+                reply.bulk(self.stream.owner_name(group, pending)?);
             }
-            reply.integer(self.clock.unix_ms(pending.delivered_ms));
+            reply.integer(pending.delivered_unix_ms(group, self.clock));
             reply.integer(pending.delivery_count);
         }
         Ok(())

@@ -12,13 +12,19 @@
 //! | `PendingOfConsumer` | consumer number, ID | empty |
 //! | `PendingByTime` | group number, delivery time, ID | empty |
 //! | `Released` | ID | empty |
+//! | `Idempotency` | empty | the settings and counters for `XADD IDMP` |
+//! | `Additions` | producer, idempotency ID | ID |
+//! | `AdditionsOfProducer` | producer, ID, idempotency ID | empty |
+//! | `AdditionsByTime` | ID, producer, idempotency ID | empty |
 //!
 //! The header keeps the key alive when the stream has no entries. A *pending* entry has been
 //! delivered to a consumer but not yet acknowledged. Groups and consumers are referenced by number,
-//! so that pending entries stay small even if the names are long.
+//! so that pending entries stay small even if the names are long. After `XNACK`, a pending entry is
+//! *unowned*: the group's own number stands in for a consumer's.
 //!
-//! The last two sections are indexes that only avoid long scans. `PendingByTime` serves
-//! `XREADGROUP … CLAIM` and may omit deleted entries. `Released` is explained in `trim.rs`.
+//! `PendingByTime` and `Released` are indexes that only avoid long scans. The first serves
+//! `XREADGROUP … CLAIM` and may omit deleted entries, and `trim.rs` explains the second.
+//! `idempotency.rs` explains the last four sections.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -50,6 +56,10 @@ pub(super) enum Section {
     PendingOfConsumer = 6,
     PendingByTime = 7,
     Released = 8,
+    Idempotency = 9,
+    Additions = 10,
+    AdditionsOfProducer = 11,
+    AdditionsByTime = 12,
 }
 
 /// An element name, or a prefix shared by several names.
@@ -104,9 +114,10 @@ impl Counted for Consumer {
 
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 pub(super) struct Pending {
-    /// The owning consumer's number.
+    /// The owning consumer's number, or the group's if the entry is unowned.
     pub(super) owner: u64,
-    /// The log time of the last delivery.
+    /// The log time of the last delivery. For an unowned entry, a time long before any other, which
+    /// orders the entries by their `XNACK`.
     pub(super) delivered_ms: i64,
     pub(super) delivery_count: i64,
 }
@@ -124,13 +135,6 @@ pub(super) struct Clock {
 pub(super) struct Stream<'a> {
     pub(super) elements: Collection<'a>,
     pub(super) execution: &'a Execution<'a>,
-}
-
-/// The values from which Redis derives a group's `entries-read` and `lag`.
-pub(super) struct Counters {
-    pub(super) header: Header,
-    /// The ID of the first entry, or [`Id::ZERO`] if the stream is empty.
-    pub(super) first_id: Id,
 }
 
 impl Section {
@@ -169,10 +173,25 @@ impl Group {
         Section::PendingOfGroup.of(self.number)
     }
 
+    pub(super) fn unowned(self) -> Name {
+        Section::PendingOfConsumer.of(self.number)
+    }
+
     /// Returns the element name prefix for the pending entries delivered at this time.
     pub(super) fn delivered_at(self, time_ms: i64) -> Name {
         // Flip the sign bit so that the bytes sort in the same order as the times.
         Section::PendingByTime.of(self.number).and(&(time_ms ^ i64::MIN).to_be_bytes())
+    }
+}
+
+impl Pending {
+    pub(super) fn is_unowned(self, group: Group) -> bool {
+        self.owner == group.number
+    }
+
+    /// Returns the wall time of the last delivery, or 0 if the entry is unowned.
+    pub(super) fn delivered_unix_ms(self, group: Group, clock: Clock) -> i64 {
+        if self.is_unowned(group) { 0 } else { clock.unix_ms(self.delivered_ms) }
     }
 }
 
@@ -233,7 +252,7 @@ impl<'a> Stream<'a> {
         Ok(self.elements.get(name.bytes()))
     }
 
-    fn get_decoded<T: BorshDeserialize>(self, name: &Name) -> Outcome<Option<T>> {
+    pub(super) fn get_decoded<T: BorshDeserialize>(self, name: &Name) -> Outcome<Option<T>> {
         self.get(name)?.map(decode).transpose()
     }
 
@@ -309,7 +328,10 @@ impl<'a> Stream<'a> {
         self.get_decoded(&group.pending().and_id(id))
     }
 
-    pub(super) fn owner_name(self, pending: Pending) -> Outcome<&'a [u8]> {
+    pub(super) fn owner_name(self, group: Group, pending: Pending) -> Outcome<&'a [u8]> {
+        if pending.is_unowned(group) {
+            return Ok(b"");
+        }
         let name =
             self.get(&Section::ConsumerNames.of(pending.owner))?.ok_or_else(corruption_error)?;
         self.execution.spend(name.len() / STEP_BYTES)?;
@@ -373,11 +395,6 @@ impl<'a> Stream<'a> {
         Ok(all)
     }
 
-    pub(super) fn counters(self) -> Outcome<Counters> {
-        let first = self.blocks().next().and_then(|block| block.entries().next());
-        Ok(Counters { header: self.header()?, first_id: first.map_or(Id::ZERO, |entry| entry.id) })
-    }
-
     /// Writes an entry's ID and fields. A deleted entry's fields are null.
     pub(super) fn write_entry(self, id: Id, reply: &mut ReplyWriter) -> Outcome {
         reply.array(2);
@@ -419,55 +436,5 @@ impl<'a> Stream<'a> {
             reply.bulk(word);
         }
         Ok(())
-    }
-}
-
-// Clients can set these counters to any value, so the arithmetic wraps, as in Redis.
-impl Counters {
-    /// Returns true if `XDEL` removed an entry with this ID or a higher one.
-    fn has_gap_from(&self, id: Id) -> bool {
-        self.header.max_deleted_id != Id::ZERO && self.header.max_deleted_id >= id
-    }
-
-    /// Returns the number of entries ever added with IDs up to `id`. This can be derived only if
-    /// `id` is at the start or end of the stream.
-    pub(super) fn entries_added_up_to(&self, id: Id) -> Option<i64> {
-        let Header { last_id, entries_added, .. } = self.header;
-        if entries_added == 0 || (self.header.len == 0 && id <= last_id) {
-            return Some(entries_added);
-        }
-        if id != Id::ZERO && id < self.header.max_deleted_id {
-            return None;
-        }
-        if id == last_id {
-            return Some(entries_added);
-        }
-        if id > last_id || id > self.first_id || self.has_gap_from(self.first_id) {
-            return None;
-        }
-        let removed = entries_added.wrapping_sub(self.header.len as i64);
-        Some(removed.wrapping_add((id == self.first_id).into()))
-    }
-
-    /// Advances a consumer group's read position to `id`, which must be the next entry in the
-    /// stream.
-    pub(super) fn advance(&self, group: &mut Group, id: Id) {
-        let may_skip = group.last_id < self.first_id || self.has_gap_from(group.last_id);
-        let entries_read = match group.entries_read {
-            Some(count) if !may_skip => Some(count.wrapping_add(1)),
-            _ => self.entries_added_up_to(id),
-        };
-        group.last_id = id;
-        group.entries_read = entries_read.filter(|count| *count != UNKNOWN);
-    }
-
-    /// Returns the number of entries that the consumer group has not yet read, if known.
-    pub(super) fn lag(&self, group: Group) -> Option<i64> {
-        let Header { len, entries_added: added, .. } = self.header;
-        if len == 0 || (group.last_id < self.first_id && !self.has_gap_from(self.first_id)) {
-            return Some(len as i64);
-        }
-        let read = group.entries_read.filter(|_| !self.has_gap_from(group.last_id));
-        Some(added.wrapping_sub(read.or_else(|| self.entries_added_up_to(group.last_id))?))
     }
 }

@@ -1,5 +1,5 @@
 //! The `DUMP` and `RESTORE` encoding of a stream: the nodes that hold its entries, then its
-//! counters and its consumer groups.
+//! counters, its consumer groups and what it remembers for `XADD IDMP`.
 //!
 //! A *node* consists of a base ID and a listpack. The listpack starts with the counts of live and
 //! deleted entries, the count of shared field names, those names and a 0. Each entry consists of
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use super::block::{Block, BlockBuf};
 use super::editor::{StreamEditor, edit_silently};
 use super::id::Id;
+use super::idempotency::{Idempotency, Token};
 use super::layout::{
     Clock, Consumer, Group, Header, NEVER, Pending, Section, Stream, UNKNOWN, corruption_error,
 };
@@ -31,11 +32,31 @@ pub(in crate::commands) enum Release {
     Redis7,
     /// Adds the active time to each consumer.
     Redis7_2,
+    /// Adds the state for `XADD IDMP`.
+    Redis8_6,
+    /// Adds the unowned pending entries to each group.
+    Redis8_8,
 }
 
+/// Returns the oldest encoding that can hold this stream.
+pub(in crate::commands) fn release_for(
+    view: View<'_>,
+    elements: Collection<'_>,
+) -> Outcome<Release> {
+    let stream = Stream { elements, execution: view.execution };
+    // This costs no steps, because `dump` charges for each group.
+    let groups = elements.range(stream.ranks(&Section::Groups.name()));
+    let mut groups = groups.filter_map(|[_, value]| borsh::from_slice::<Group>(value).ok());
+    let has_unowned = groups.any(|group| !stream.ranks(&group.unowned()).is_empty());
+    let is_new = has_unowned || Idempotency::find(stream)?.is_some();
+    Ok(if is_new { Release::Redis8_8 } else { Release::Redis7_2 })
+}
+
+/// `release` is the result of [`release_for`].
 pub(in crate::commands) fn dump(
     view: View<'_>,
     elements: Collection<'_>,
+    release: Release,
     out: &mut Writer<'_>,
 ) -> Outcome {
     let stream = Stream { elements, execution: view.execution };
@@ -55,7 +76,45 @@ pub(in crate::commands) fn dump(
     for (name, group) in groups {
         out.string(name)?;
         write_group(stream, group, Clock::of(view), out)?;
+        if release == Release::Redis8_8 {
+            write_unowned(stream, group, out)?;
+        }
     }
+    if release == Release::Redis8_8 {
+        write_idempotency(stream, Clock::of(view), out)?;
+    }
+    Ok(())
+}
+
+/// Writes the IDs of the unowned pending entries, in the order in which they can be claimed.
+fn write_unowned(stream: Stream<'_>, group: Group, out: &mut Writer<'_>) -> Outcome {
+    let mut unowned = Vec::new();
+    for id in stream.first_ids(stream.ranks(&group.unowned()), usize::MAX)? {
+        stream.execution.budget().hold_items::<Id>(2)?;
+        unowned.push((stream.pending(group, id)?.ok_or_else(corruption_error)?.delivered_ms, id));
+    }
+    unowned.sort_unstable();
+    out.count(unowned.len());
+    unowned.iter().try_for_each(|(_, id)| out.bytes(&id.to_bytes()))
+}
+
+fn write_idempotency(stream: Stream<'_>, clock: Clock, out: &mut Writer<'_>) -> Outcome {
+    let idempotency = Idempotency::of(stream)?;
+    out.number(idempotency.duration_s);
+    out.number(idempotency.additions_max);
+    let producers = idempotency.producers(stream, clock)?;
+    out.count(producers.len());
+    for producer in producers {
+        out.string(producer.name)?;
+        out.count(producer.additions(stream).len());
+        for addition in producer.additions(stream) {
+            let (token, id) = addition?;
+            out.string(token.idempotency_id)?;
+            write_id(id, out);
+        }
+    }
+    out.number(idempotency.added_count);
+    out.number(idempotency.duplicate_count);
     Ok(())
 }
 
@@ -103,7 +162,7 @@ fn write_group(stream: Stream<'_>, group: Group, clock: Clock, out: &mut Writer<
     for id in stream.ids(ranks) {
         let pending = stream.pending(group, id)?.ok_or_else(corruption_error)?;
         out.bytes(&id.to_bytes())?;
-        out.bytes(&clock.unix_ms(pending.delivered_ms).to_le_bytes())?;
+        out.bytes(&pending.delivered_unix_ms(group, clock).to_le_bytes())?;
         out.number(pending.delivery_count as u64);
     }
     let consumers = stream.list_by_name::<Consumer>(&group.consumers())?;
@@ -146,6 +205,9 @@ pub(in crate::commands) fn restore(
     builder.edit(|editor| editor.set_header(header))?;
     for _ in 0..input.number()? {
         builder.add_group(input)?;
+    }
+    if release >= Release::Redis8_6 {
+        builder.add_idempotency(input)?;
     }
     Ok(())
 }
@@ -249,7 +311,7 @@ impl Builder<'_, '_> {
     }
 
     /// Restores one consumer group from the payload. Each of its pending entries must belong to
-    /// exactly one consumer.
+    /// exactly one consumer, or be listed as unowned.
     fn add_group(&mut self, input: &mut Reader<'_>) -> Outcome {
         let (name, last_id) = (input.string()?, read_id(input)?);
         let entries_read = if self.release >= Release::Redis7 {
@@ -293,7 +355,35 @@ impl Builder<'_, '_> {
                 Ok(())
             })?;
         }
+        if self.release >= Release::Redis8_8 {
+            for _ in 0..input.number()? {
+                let id = read_raw_id(input)?;
+                let pending = unowned.remove(&id).ok_or_else(bad_format)?;
+                self.edit(|editor| editor.set_unowned(group, id, pending.delivery_count))?;
+            }
+        }
         require(unowned.is_empty())
+    }
+
+    fn add_idempotency(&mut self, input: &mut Reader<'_>) -> Outcome {
+        let (duration_s, additions_max) = (input.number()?, input.number()?);
+        let settings = Idempotency { duration_s, additions_max, ..Idempotency::default() };
+        require(settings.has_valid_settings())?;
+        let producer_count = input.number()?;
+        for _ in 0..producer_count {
+            let producer = input.string()?;
+            for _ in 0..input.number()? {
+                let (idempotency_id, id) = (input.string()?, read_id(input)?);
+                let token = Token { producer: &producer, idempotency_id: &idempotency_id };
+                self.edit(|editor| settings.add(editor, token, id))?;
+            }
+        }
+        let (added_count, duplicate_count) = (input.number()?, input.number()?);
+        let idempotency = Idempotency { added_count, duplicate_count, ..settings };
+        if producer_count > 0 || idempotency != Idempotency::default() {
+            self.edit(|editor| idempotency.store(editor))?;
+        }
+        Ok(())
     }
 
     fn read_active_time(&self, input: &mut Reader<'_>) -> Outcome<i64> {

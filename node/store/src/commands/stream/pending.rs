@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use super::editor::edit_silently;
 use super::groups::require_key_and_group;
 use super::id::Id;
-use super::layout::{Clock, Consumer, Group, Stream, corruption_error};
+use super::layout::{Clock, Consumer, Group, Stream, UNKNOWN, corruption_error};
 use crate::commands::prelude::*;
 
 /// The arguments `[IDLE milliseconds] start end count [consumer]`.
@@ -110,8 +110,8 @@ fn write_list(
         if idle_ms >= filter.idle_ms_min {
             reply.array(4);
             id.write(reply);
-            reply.bulk(stream.owner_name(pending)?);
-            reply.integer(idle_ms);
+            reply.bulk(stream.owner_name(group, pending)?);
+            reply.integer(if pending.is_unowned(group) { UNKNOWN } else { idle_ms });
             reply.integer(pending.delivery_count);
             count += 1;
         }

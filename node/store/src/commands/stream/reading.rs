@@ -240,7 +240,7 @@ fn deliver(
         claim(editor, request, group, id, reply)?;
     }
     for entry in editor.view().entries_after(group.last_id)?.take(new_ids.len()) {
-        write_delivery(editor, request, entry, None, reply)?;
+        write_delivery(editor, request, entry, (0, 0), reply)?;
     }
     record_delivery(editor, request, group, &new_ids)
 }
@@ -278,11 +278,15 @@ fn claim(
 ) -> Outcome {
     let old = editor.view().pending(group, id)?.ok_or_else(corruption_error)?;
     let entry = editor.view().entry(id)?.ok_or_else(corruption_error)?;
-    write_delivery(editor, request, entry, Some(old), reply)?;
+    let idle_ms = match old.is_unowned(group) {
+        true => editor.clock.wall_now_ms(),
+        false => editor.clock.idle_ms(old.delivered_ms),
+    };
+    write_delivery(editor, request, entry, (idle_ms, old.delivery_count), reply)?;
     let pending = Pending {
         owner: editor.activate_consumer(group, request.consumer)?,
         delivered_ms: editor.clock.now_ms,
-        delivery_count: old.delivery_count.wrapping_add(1),
+        delivery_count: editor.count_delivery(old.delivery_count),
     };
     editor.set_pending(group, id, pending)
 }
@@ -292,15 +296,15 @@ fn write_delivery(
     editor: &StreamEditor<'_, '_>,
     request: &StreamRead<'_>,
     entry: Entry<'_>,
-    earlier: Option<Pending>,
+    (idle_ms, delivery_count): (i64, i64),
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let has_claim_option = request.idle_ms_min.is_some();
     reply.array(if has_claim_option { 4 } else { 2 });
     editor.view().write_fields(entry.id, Some(entry), reply)?;
     if has_claim_option {
-        reply.integer(earlier.map_or(0, |it| editor.clock.idle_ms(it.delivered_ms)));
-        reply.integer(earlier.map_or(0, |it| it.delivery_count));
+        reply.integer(idle_ms);
+        reply.integer(delivery_count);
     }
     Ok(())
 }
@@ -344,7 +348,7 @@ fn redeliver(
         if editor.view().has_entry(id)? {
             let mut pending = editor.view().pending(group, id)?.ok_or_else(corruption_error)?;
             pending.delivered_ms = editor.clock.now_ms;
-            pending.delivery_count = pending.delivery_count.wrapping_add(1);
+            pending.delivery_count = editor.count_delivery(pending.delivery_count);
             editor.set_pending(group, id, pending)?;
         }
     }
