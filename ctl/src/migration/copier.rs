@@ -62,9 +62,15 @@ impl<'a> Copier<'a> {
             let why = "it is older than Redis 7.0; use a newer version".to_owned();
             return Err(Error::Unsuitable(Side::Target, why));
         }
+        let copies_idempotency = source.facts.has_idempotent_streams
+            && target.facts.has_idempotent_streams
+            && !plan.accepted.idempotency_ids;
         let mut workers = Vec::new();
         for _ in 0..WORKERS {
-            let (source, target) = try_join(source.open_another(), target.open_another()).await?;
+            let (mut source, mut target) =
+                try_join(source.open_another(), target.open_another()).await?;
+            (source.copies_idempotency, target.copies_idempotency) =
+                (copies_idempotency, copies_idempotency);
             workers.push(Worker { source, target });
         }
         Ok(Copier {

@@ -18,7 +18,7 @@ pub(crate) struct Digest {
     untimed_hash: Option<u64>,
     deadline: Deadline,
     /// The value's timestamped parts: hash or set elements with an expiry time, or a stream's
-    /// pending entries. Sorted by hash.
+    /// pending entries and additions. Sorted by hash.
     timed_parts: Box<[TimedPart]>,
     pub(crate) is_stream: bool,
 }
@@ -27,6 +27,8 @@ pub(crate) struct Digest {
 struct TimedPart {
     hash: u64,
     unix_ms: i64,
+    /// Whether the part disappears at `unix_ms`.
+    expires: bool,
 }
 
 fn hash(value: impl Hash) -> u64 {
@@ -57,7 +59,7 @@ impl Digest {
                 for element in elements {
                     let hash = hash_element(*kind, element);
                     match element.deadline {
-                        Some(unix_ms) => timed.push(TimedPart { hash, unix_ms }),
+                        Some(unix_ms) => timed.push(TimedPart { hash, unix_ms, expires: true }),
                         None => hashes.push(hash),
                     }
                 }
@@ -66,9 +68,12 @@ impl Digest {
                 (!hashes.is_empty()).then(|| hash((kind, hashes)))
             }
             Content::Stream(stream) => {
-                timed.extend(
-                    stream.deliveries().map(|(it, unix_ms)| TimedPart { hash: hash(it), unix_ms }),
-                );
+                for (delivery, unix_ms) in stream.deliveries() {
+                    timed.push(TimedPart { hash: hash(delivery), unix_ms, expires: false });
+                }
+                for (addition, unix_ms) in stream.additions() {
+                    timed.push(TimedPart { hash: hash(addition), unix_ms, expires: true });
+                }
                 Some(hash(("stream", stream.without_deliveries())))
             }
         };
@@ -144,7 +149,7 @@ impl Digest {
     fn live_parts(&self, now_ms: i64) -> impl Iterator<Item = &TimedPart> {
         self.timed_parts
             .iter()
-            .filter(move |part| self.is_stream || !is_expired(part.unix_ms, now_ms))
+            .filter(move |part| !part.expires || !is_expired(part.unix_ms, now_ms))
     }
 
     fn contains(&self, wanted: &TimedPart) -> bool {

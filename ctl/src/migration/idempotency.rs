@@ -1,5 +1,5 @@
-//! Finds the streams that remember IDs from `XADD IDMP` (Redis 8.6). These IDs are not copied, so
-//! the target would accept a producer's retry as a new entry.
+//! Finds the streams that remember IDs from `XADD IDMP` (Redis 8.6). If these IDs are not copied,
+//! the target accepts a producer's retry as a new entry.
 
 use crate::migration::copier::{Copier, batches};
 use crate::migration::error::Result;
@@ -7,9 +7,10 @@ use crate::migration::ledger::Key;
 use crate::migration::pipeline::Pipeline;
 use crate::migration::replies;
 
-/// Returns one of the source's streams that has such IDs, if there is any.
+/// Returns one of the source's streams whose IDs are not copied, if there is any.
 pub(crate) async fn find_stream(copier: &mut Copier<'_>) -> Result<Option<Key>> {
-    if !copier.connections().source.facts.has_idempotent_streams {
+    let source = &copier.connections().source;
+    if source.copies_idempotency || !source.facts.has_idempotent_streams {
         return Ok(None);
     }
     let mut streams = copier.source_streams().await?;

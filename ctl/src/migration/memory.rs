@@ -123,6 +123,14 @@ impl Collection {
             self.add(25, 0);
             self.add(33, 0);
         }
+        // The settings for `XADD IDMP`.
+        self.add(1, 32);
+        for (addition, _) in stream.additions() {
+            let name_bytes = 5 + addition.producer.len() + addition.idempotency_id.len();
+            self.add(name_bytes, 16);
+            self.add(name_bytes + 16, 0);
+            self.add(name_bytes + 16, 0);
+        }
     }
 
     /// Adds the memory usage of a stream's entries. Each element of the collection is a block of
@@ -199,8 +207,11 @@ pub(crate) fn estimate_in_redis(key: &[u8], value: &Value) -> usize {
         Content::Stream(stream) => {
             let words = stream.entries().flat_map(|(_, words)| words);
             let names = stream.group_names().chain(stream.consumer_names());
+            let additions =
+                stream.additions().map(|(it, _)| 400 + it.producer.len() + it.idempotency_id.len());
             // The first entry of a stream makes Redis allocate a whole stream node.
             (6 << 10)
+                + additions.sum::<usize>()
                 + words.map(|it| packed(it.len())).sum::<usize>()
                 + 48 * stream.entries().count()
                 + names.map(|it| 600 + string(it.len())).sum::<usize>()

@@ -128,8 +128,8 @@ async fn add_losses(plan: &Plan, copier: &mut Copier<'_>, all: &mut Omissions) -
             "the IDs with which XADD IDMP detects duplicates are not copied, so a retry can add an \
              entry twice, for example to {key}"
         );
-        let remedy = "make sure that no producer retries an entry after the migration, and add \
-                      --drop-idmp-ids";
+        let remedy = "use Redis 8.6 or later as the target. Otherwise, make sure that no producer \
+                      retries an entry after the migration, and add --drop-idmp-ids";
         all.add_loss(plan.accepted.idempotency_ids, "streams", text, remedy);
     }
     Ok(())

@@ -8,7 +8,7 @@ use redis_client::resp::Reply;
 use crate::migration::error::Result;
 use crate::migration::pipeline::{Pipeline, arg};
 use crate::migration::replies::{self, Parsed, UNEXPECTED_FORMAT};
-use crate::migration::server::{Server, ServerInfo};
+use crate::migration::server::Server;
 use crate::migration::value::{Content, Element, Scanned, Value};
 
 /// The desired size of a page, the part of a value that one command reads. A larger page would
@@ -125,7 +125,7 @@ pub(crate) async fn finish(
         let mut replies = server.call(&pipeline).await?.into_iter();
         for (reader, count) in pending_readers {
             let reader_replies: Vec<Reply> = replies.by_ref().take(count).collect();
-            if let Err(reason) = reader.add(reader_replies, &server.facts) {
+            if let Err(reason) = reader.add(reader_replies, server) {
                 reader.value = Err(reason);
                 reader.next = Next::Done;
             }
@@ -172,7 +172,8 @@ impl Reader<'_> {
 
     /// Parses the replies to the commands that [`Reader::request_next`] sent, adds their contents
     /// to the value, and chooses the next step.
-    fn add(&mut self, mut replies: Vec<Reply>, facts: &ServerInfo) -> Parsed<()> {
+    fn add(&mut self, mut replies: Vec<Reply>, server: &Server<'_>) -> Parsed<()> {
+        let facts = &server.facts;
         let count = self.page_elements;
         if let Next::Page { .. } = self.next {
             // The page size for a large key grows gradually, because its elements may be large too.
@@ -210,7 +211,7 @@ impl Reader<'_> {
                     if may_expire { Next::Deadlines { from, then } } else { Next::of(then) };
             }
             (Content::Stream(stream), page) => {
-                if !stream.add(replies, count)? {
+                if !stream.add(replies, count, server.copies_idempotency)? {
                     self.next = page;
                 }
             }

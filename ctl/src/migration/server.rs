@@ -46,6 +46,7 @@ pub(crate) struct ServerInfo {
     pub(crate) has_member_expiry: bool,
     /// Whether the server supports `XADD IDMP`.
     pub(crate) has_idempotent_streams: bool,
+    pub(crate) has_xnack: bool,
     pub(crate) has_memory_usage: bool,
     pub(crate) arg_bytes_max: usize,
     /// How far the server's clock is ahead of this machine's clock.
@@ -113,6 +114,8 @@ pub(crate) struct Server<'a> {
     /// changes, because reconnecting restores only authentication and the selected database, not
     /// the subscription.
     may_reconnect: bool,
+    /// Whether a stream is read together with its state for `XADD IDMP`.
+    pub(crate) copies_idempotency: bool,
 }
 
 impl<'a> Server<'a> {
@@ -147,6 +150,7 @@ impl<'a> Server<'a> {
             has_field_expiry: first.supports(b"HPEXPIRETIME").await?,
             has_member_expiry: first.supports(b"SPEXPIRETIME").await?,
             has_idempotent_streams: first.supports(b"XCFGSET").await?,
+            has_xnack: first.supports(b"XNACK").await?,
             has_memory_usage: !matches!(memory_usage.error_code(), Some("ERR" | "NOPERM")),
             arg_bytes_max: bulk_max.and_then(|it| it.parse().ok()).unwrap_or(ARG_BYTES_MAX),
             clock_ahead_ms: first.get(0, &[b"TIME"], replies::unix_ms).await? - local_ms(),
@@ -169,6 +173,7 @@ impl<'a> Server<'a> {
             connections: Vec::new(),
             selected_db: 0,
             may_reconnect: true,
+            copies_idempotency: false,
         };
         for master in 0..server.facts.masters.len() {
             server.connections.push(server.connect(master).await?);

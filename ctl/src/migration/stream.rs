@@ -3,6 +3,8 @@
 //!
 //! No command can set a consumer's last-seen time, so all consumers in the copy appear new.
 
+mod additions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::Hash;
@@ -11,16 +13,23 @@ use std::str::FromStr;
 use bytes::Bytes;
 use redis_client::resp::Reply;
 
+use self::additions::Addition;
 use crate::migration::pipeline::{Pipeline, arg};
 use crate::migration::replies::{self, Parsed, array, field, first, integer, parse, string};
 
 const PENDING_PER_PAGE: usize = 1_000;
+/// The default of both settings for `XADD IDMP`. A cluster reports them only if a stream uses them.
+const IDEMPOTENCY_DEFAULT: i64 = 100;
 
 /// A stream entry ID. The upper 64 bits are its timestamp and the lower 64 its sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Id(u128);
 
 impl Id {
+    fn new(ms: u64, sequence: u64) -> Id {
+        Id(u128::from(ms) << 64 | u128::from(sequence))
+    }
+
     pub(crate) fn ms(self) -> u64 {
         (self.0 >> 64) as u64
     }
@@ -41,7 +50,7 @@ impl FromStr for Id {
 
     fn from_str(text: &str) -> Result<Id, Self::Err> {
         let (ms, sequence) = text.split_once('-').unwrap_or_default();
-        Ok(Id(u128::from(ms.parse::<u64>()?) << 64 | u128::from(sequence.parse::<u64>()?)))
+        Ok(Id::new(ms.parse()?, sequence.parse()?))
     }
 }
 
@@ -59,7 +68,16 @@ pub(crate) struct Stream {
     last_id: Id,
     entries_added: i64,
     max_deleted_id: Id,
+    /// `None` if the migration does not copy the state for `XADD IDMP`.
+    idempotency: Option<IdempotencySettings>,
+    additions: Vec<Addition>,
     next: Step,
+}
+
+#[derive(Clone, Copy, Debug, Hash)]
+struct IdempotencySettings {
+    duration_s: i64,
+    additions_max: i64,
 }
 
 #[derive(Debug)]
@@ -73,13 +91,14 @@ struct Group {
 
 #[derive(Debug)]
 struct Delivery {
-    consumer: Bytes,
+    /// `None` after `XNACK`.
+    consumer: Option<Bytes>,
     unix_ms: i64,
     count: i64,
 }
 
-/// The part of a stream to read next. The header is read last, so that its `last_id` is at least as
-/// high as every ID read before it.
+/// The part of a stream to read next. The header follows the entries and groups, so that its
+/// `last_id` is at least as high as each of their IDs.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Entries { from: Id },
@@ -87,6 +106,7 @@ enum Step {
     Consumers { group: usize },
     Pending { group: usize, from: Id },
     Header,
+    Additions,
 }
 
 impl Default for Step {
@@ -113,12 +133,21 @@ impl Stream {
                 out.push(&[b"TIME"]);
             }
             Step::Header => out.push(&[b"XINFO", b"STREAM", key]),
+            Step::Additions => out.push(&[b"DUMP", key]),
         }
     }
 
     /// Parses the replies to the commands from [`Stream::request_next`], and adds their contents to
     /// the stream. Returns true if the whole stream has been read.
-    pub(crate) fn add(&mut self, mut replies: Vec<Reply>, count: usize) -> Parsed<bool> {
+    pub(crate) fn add(
+        &mut self,
+        mut replies: Vec<Reply>,
+        count: usize,
+        with_idempotency: bool,
+    ) -> Parsed<bool> {
+        if let Step::Additions = self.next {
+            return self.add_additions(replies.remove(0)).map(|()| true);
+        }
         let items = array(replies.remove(0))?;
         let item_count = items.len();
         self.next = match self.next {
@@ -150,7 +179,14 @@ impl Stream {
                     _ => self.step_for_group(group + 1),
                 }
             }
-            Step::Header => return self.add_header(&items).map(|()| true),
+            Step::Header => {
+                self.add_header(&items, with_idempotency)?;
+                if !with_idempotency || integer(field(&items, "iids-tracked")).unwrap_or(0) == 0 {
+                    return Ok(true);
+                }
+                Step::Additions
+            }
+            Step::Additions => unreachable!("its reply is not an array"),
         };
         Ok(false)
     }
@@ -161,23 +197,65 @@ impl Stream {
 
     /// Parses the reply to `XINFO STREAM`. Fills in the counters that Redis 6 does not have, and
     /// corrects values that no command could set on the target.
-    fn add_header(&mut self, header: &[Reply]) -> Parsed<()> {
+    fn add_header(&mut self, header: &[Reply], with_idempotency: bool) -> Parsed<()> {
         self.last_id = parse(field(header, "last-generated-id"))?;
         let length = self.entries.len() as i64;
         self.entries_added = integer(field(header, "entries-added")).unwrap_or(length);
-        let last_hole = self.deleted_pending().into_iter().rfind(|id| self.is_after_first(*id));
-        let max_deleted_id = parse(field(header, "max-deleted-entry-id")).ok();
-        self.max_deleted_id = max_deleted_id.max(last_hole).unwrap_or_default().min(self.last_id);
+        self.max_deleted_id = parse(field(header, "max-deleted-entry-id")).unwrap_or_default();
+        self.correct_max_deleted_id();
+        let setting = |name| integer(field(header, name)).unwrap_or(IDEMPOTENCY_DEFAULT);
+        self.idempotency = with_idempotency.then(|| IdempotencySettings {
+            duration_s: setting("idmp-duration"),
+            additions_max: setting("idmp-maxsize"),
+        });
         for group in &mut self.groups {
             group.entries_read = group.entries_read.map(|count| count.min(self.entries_added));
         }
         Ok(())
     }
 
-    /// Returns the IDs that are still pending although their entries were deleted or trimmed.
-    fn deleted_pending(&self) -> BTreeSet<Id> {
+    /// Parses the reply to `DUMP`.
+    fn add_additions(&mut self, reply: Reply) -> Parsed<()> {
+        // The key may have been deleted or replaced since its header was read.
+        if reply == Reply::Nil {
+            return Ok(());
+        }
+        let hint = "to copy the stream without its XADD IDMP IDs, add --drop-idmp-ids";
+        let payload = string(reply).map_err(|why| format!("{why}; {hint}"))?;
+        self.additions = additions::from_payload(&payload)
+            .ok_or_else(|| format!("a DUMP payload in an unknown format; {hint}"))?;
+        self.additions.retain(|addition| addition.id <= self.last_id);
+        self.correct_max_deleted_id();
+        Ok(())
+    }
+
+    fn correct_max_deleted_id(&mut self) {
+        let last_hole = self.deleted_in_use().into_iter().rfind(|id| self.is_after_first(*id));
+        self.max_deleted_id =
+            self.max_deleted_id.max(last_hole.unwrap_or_default()).min(self.last_id);
+    }
+
+    /// Returns the IDs of the pending entries and additions whose entries were deleted or trimmed.
+    fn deleted_in_use(&self) -> BTreeSet<Id> {
         let pending = self.groups.iter().flat_map(|group| group.pending.keys().copied());
-        pending.filter(|id| !self.entries.contains_key(id)).collect()
+        let ids = pending.chain(self.additions.iter().map(|addition| addition.id));
+        ids.filter(|id| !self.entries.contains_key(id)).collect()
+    }
+
+    /// Gives the pending entries without a consumer to one with an empty name, for a target that
+    /// does not have `XNACK`. They are idle for so long that any consumer can claim them.
+    pub(crate) fn assign_unowned(&mut self) {
+        for group in &mut self.groups {
+            for delivery in group.pending.values_mut().filter(|it| it.consumer.is_none()) {
+                group.consumers.insert(delivery.consumer.insert(Bytes::new()).clone());
+            }
+        }
+    }
+
+    /// Returns each addition and its expiry time.
+    pub(crate) fn additions(&self) -> impl Iterator<Item = (&Addition, i64)> {
+        let duration_ms = self.idempotency.map_or(0, |it| it.duration_s.saturating_mul(1_000));
+        self.additions.iter().map(move |it| (it, duration_ms.saturating_add_unsigned(it.id.ms())))
     }
 
     fn is_after_first(&self, id: Id) -> bool {
@@ -188,7 +266,9 @@ impl Stream {
     pub(crate) fn lengths(&self) -> impl Iterator<Item = usize> {
         let entries = self.entries.values().map(|words| words.iter().map(Bytes::len).sum());
         let deliveries = self.groups.iter().flat_map(|group| group.pending.values());
-        entries.chain(deliveries.map(|it| size_of::<Delivery>() + it.consumer.len()))
+        entries.chain(
+            deliveries.map(|it| size_of::<Delivery>() + it.consumer.as_ref().map_or(0, Bytes::len)),
+        )
     }
 
     /// Returns each entry's ID and its alternating field names and values.
@@ -212,7 +292,7 @@ impl Stream {
     }
 
     /// Returns all parts of the stream that must be equal on source and target, except the pending
-    /// entries.
+    /// entries and the additions.
     pub(crate) fn without_deliveries(&self) -> impl Hash {
         let groups = self.groups.iter();
         let groups = groups.map(|it| (&it.name, it.last_delivered, it.entries_read, &it.consumers));
@@ -222,15 +302,15 @@ impl Stream {
             self.last_id,
             self.entries_added,
             self.max_deleted_id,
+            self.idempotency,
         )
     }
 
     /// Appends the commands that create this stream. The key must not exist.
     pub(crate) fn write(&self, key: &[u8], out: &mut Pipeline) {
-        // Add temporary placeholder entries, which are removed below, in two cases: for pending IDs
-        // whose entries were deleted, because only an existing entry can become pending, and for an
-        // empty stream, because `XADD` cannot create one without an entry.
-        let mut placeholders = self.deleted_pending();
+        // Add temporary placeholder entries, which are removed below. Only an existing entry can
+        // become pending or an addition, and `XADD` cannot create an empty stream.
+        let mut placeholders = self.deleted_in_use();
         if self.entries.is_empty() {
             placeholders.insert(Id(1));
         }
@@ -245,6 +325,13 @@ impl Stream {
         }
         for group in &self.groups {
             group.write(key, out);
+        }
+        if let Some(IdempotencySettings { duration_s, additions_max }) = self.idempotency {
+            let (duration, size) = (arg(duration_s), arg(additions_max));
+            out.push(&[b"XCFGSET", key, b"IDMP-DURATION", &duration, b"IDMP-MAXSIZE", &size]);
+        }
+        for Addition { producer, idempotency_id, id } in &self.additions {
+            out.push(&[b"XIDMPRECORD", key, producer, idempotency_id, &arg(id)]);
         }
         // Remove the placeholders, using `XTRIM` where possible. `XDEL` raises the maximum deleted
         // ID, which no command can reset to 0.
@@ -288,13 +375,12 @@ impl Group {
     fn add_pending(&mut self, items: Vec<Reply>, now_ms: i64) -> Parsed<()> {
         for item in items {
             let [id, consumer, idle_ms, count] = first(array(item)?)?;
-            // After `XNACK` (Redis 8.8), an entry has no consumer and no idle time. Its copy is
-            // assigned to a consumer with an empty name, with an idle time so long that any
-            // consumer can claim it.
-            let consumer = string(consumer)?;
-            let idle_ms = integer(idle_ms)?;
-            let unix_ms = if idle_ms < 0 { 0 } else { (now_ms - idle_ms).max(0) };
-            self.consumers.insert(consumer.clone());
+            // After `XNACK`, an entry has no idle time.
+            let (consumer, unix_ms) = match integer(idle_ms)? {
+                ..0 => (None, 0),
+                idle_ms => (Some(string(consumer)?), (now_ms - idle_ms).max(0)),
+            };
+            self.consumers.extend(consumer.clone());
             self.pending.insert(parse(id)?, Delivery { consumer, unix_ms, count: integer(count)? });
         }
         Ok(())
@@ -307,6 +393,11 @@ impl Group {
         }
         for (id, Delivery { consumer, unix_ms, count }) in &self.pending {
             let (id, time, count) = (arg(id), arg(unix_ms), arg(count));
+            let Some(consumer) = consumer else {
+                let release: [&[u8]; 5] = [b"XNACK", key, &self.name, b"FAIL", b"FORCE"];
+                out.push(&[release, [b"IDS", b"1", &id, b"RETRYCOUNT", &count]].concat());
+                continue;
+            };
             let claim: [&[u8]; 6] = [b"XCLAIM", key, &self.name, consumer, b"0", &id];
             out.push(
                 &[claim, [b"TIME", &time, b"RETRYCOUNT", &count, b"FORCE", b"JUSTID"]].concat(),

@@ -80,8 +80,13 @@ impl Worker<'_> {
     }
 
     fn check(&self, task: Task, key: &[u8], value: Parsed<Value>) -> CheckedValue {
-        let value =
+        let mut value =
             value.map_err(|message| Outcome::Failed(format!("the source replied: {message}")))?;
+        if let Content::Stream(stream) = &mut value.content
+            && !self.target.facts.has_xnack
+        {
+            stream.assign_unowned();
+        }
         let (size, digest) = (value.size(key), Digest::of(&value));
         let bytes_max = self.target.facts.arg_bytes_max;
         let reason = match &value.content {

@@ -2,29 +2,45 @@
 
 use ctl::migration::Error;
 
-use super::blocking::is_blocked;
 use super::races::Pair;
 use super::servers::{Cluster, INSTALLED, Redis};
 
-#[test]
-fn idempotency_ids_are_dropped_only_with_consent() {
-    let (Some(redis), cluster) = (Redis::start("redis-8.8", ""), Cluster::start(1)) else { return };
-    redis.call("XADD orders * n 1");
-    let mut following = cluster.follow(&["import", &redis.url, "--follow"]);
-    redis.call("XADD orders IDMP producer 1 * n 2");
-    following.press_enter();
-    following.end().expect(7).prints("--drop-idmp-ids").prints("accepts writes again");
-    assert!(!is_blocked(&redis));
+/// The first job's entry is deleted, and the second one is released by its consumer.
+const RETRY_STATE: &str = "XADD orders 1 n 0\nXCFGSET orders IDMP-DURATION 5000 IDMP-MAXSIZE 7\n\
+    XGROUP CREATE orders g $\nXADD orders IDMP aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 12 * n 1\n\
+    XTRIM orders MAXLEN 0\nXADD orders IDMPAUTO producer * n 2\n\
+    XREADGROUP GROUP g c STREAMS orders >\nEVAL \"return redis.call('XNACK', 'orders', 'g', 'FATAL', \
+    'IDS', 1, redis.call('XRANGE', 'orders', '-', '+')[1][1])\" 0";
+const RETRIES: &str = "XADD orders IDMP aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 12 * n 1\n\
+    XADD orders IDMPAUTO producer * n 2\nXLEN orders\nXPENDING orders g - + 9\nXPENDING orders g";
 
-    cluster.call("FLUSHALL");
-    for mode in ["--dry-run", "--yes", "--missing"] {
-        let output = cluster.ctl(&["import", &redis.url, mode]).expect(7);
+#[test]
+fn idempotency_ids_and_released_entries_are_copied_in_both_directions() {
+    let (Some(redis), cluster) = (Redis::start("redis-8.8", ""), Cluster::start(1)) else { return };
+    let following = cluster.follow(&["import", &redis.url, "--follow", "--no-block-source"]);
+    redis.call(RETRY_STATE);
+    following.cut_over().never_prints("IDMP");
+    let expected = redis.call(RETRIES);
+    assert!(expected.contains(" -1 9223372036854775807"), "{expected}");
+    assert_eq!(cluster.call(RETRIES), expected);
+
+    redis.call("FLUSHALL");
+    cluster.ctl(&["export", &redis.url]).expect(0);
+    assert_eq!(redis.call(RETRIES), expected);
+    assert!(redis.call("XINFO STREAM orders").contains("idmp-duration 5000 idmp-maxsize 7"));
+}
+
+#[test]
+fn idempotency_ids_are_dropped_for_an_older_target_only_with_consent() {
+    let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
+    cluster.call(RETRY_STATE);
+    for mode in ["--dry-run", "--yes"] {
+        let output = cluster.ctl(&["export", &redis.url, mode]).expect(7);
         output.prints("the key \"orders\"").prints("--drop-idmp-ids");
     }
-    assert_eq!(cluster.call("DBSIZE"), "0");
-    cluster.ctl(&["import", &redis.url, "--match", "other"]).expect(0);
-    cluster.ctl(&["import", &redis.url, "--drop-idmp-ids"]).expect(0).prints("XADD IDMP");
-    assert_eq!(cluster.call("XLEN orders"), "2");
+    assert_eq!(redis.call("DBSIZE"), "0");
+    cluster.ctl(&["export", &redis.url, "--drop-idmp-ids"]).expect(0).prints("XADD IDMP");
+    assert!(redis.call("XAUTOCLAIM orders g other 3600000 0").contains(" n 2"));
 }
 
 #[test]
