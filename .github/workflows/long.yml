@@ -32,6 +32,7 @@ jobs:
           - cargo xtask compat --gateway
           - cargo xtask failover --check
           - cargo xtask migrate
+          - bash -ec 'for release in a2328ca6 d6b9cdf32 ede4e2dc 628fd1606; do cargo xtask upgrade $release; done'
           - make run PROFILE=release CLIENTS=256 DURATION=10m STEADY=1
           - cargo xtask measures
     steps:

@@ -26,8 +26,6 @@ settings!(Behaviour {
     resend_ms: u64 = 200, integer(5..=MINUTE_MS);
     stalled_ms: u64 = 500, integer(50..=10 * MINUTE_MS);
     priority: u32 = 0, integer(0..=1_000_000);
-    /// Serialized only if false, because release 0.2 rejects this key.
-    #[serde(skip_serializing_if = "is_true")]
     leave_slow_leader: bool = true, boolean();
     reads: Reads = Reads::Quorum, word();
     lease_ms: u64 = 100, integer(LEASE_MS);
@@ -60,10 +58,6 @@ settings!(Behaviour {
     /// True if tests may inject faults into this node through its admin socket.
     chaos: bool = false, boolean();
 });
-
-fn is_true(value: &bool) -> bool {
-    *value
-}
 
 impl Behaviour {
     /// Returns `command_bytes_max`. If that is 0 (derived from the machine's memory), returns the

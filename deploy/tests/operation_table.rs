@@ -407,11 +407,6 @@ fn gateway_upgrade_keeps_its_clients_or_asks_for_confirmation() {
         "situation     up       rollback restart".to_owned(),
         row("one draining", |case| case.facts().supervisor.draining_count = 1),
         row("two draining", |case| case.facts().supervisor.draining_count = 2),
-        row("from 0.2", |case| case.facts().service_status.as_mut().unwrap().pid = 0),
-        row("back to 0.2", |case| {
-            case.facts().previous_store_versions =
-                Some(config::StoreVersions { oldest: 1, newest: 2 });
-        }),
         row("old agent", |case| case.facts().supervisor.can_start_alongside = false),
         row("silent", |case| case.facts().service_status = None),
         row("new port", |case| case.host.http_port += 1),
@@ -421,8 +416,6 @@ fn gateway_upgrade_keeps_its_clients_or_asks_for_confirmation() {
     situation     up       rollback restart
     one draining  keeps    keeps    ASKS
     two draining  ASKS     keeps    ASKS
-    from 0.2      ASKS     ASKS     ASKS
-    back to 0.2   keeps    ASKS     ASKS
     old agent     ASKS     ASKS     ASKS
     silent        ASKS     ASKS     ASKS
     new port      ASKS     keeps    ASKS

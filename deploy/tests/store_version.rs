@@ -70,12 +70,9 @@ fn finish_needs_the_confirmed_release_on_all_members() {
 
 #[test]
 fn release_must_support_each_version_that_a_node_needs() {
-    for (in_effect, on_disk, newest, words) in [
-        (3, 3, 2, "cannot be rolled back"),
-        (3, 3, 5, "newest store version is 4"),
-        (2, 2, 4, "first finish the last upgrade"),
-        (3, 2, 4, "still needs store version 2"),
-    ] {
+    for (in_effect, on_disk, newest, words) in
+        [(3, 3, 2, "cannot be rolled back"), (3, 2, 4, "needs store version 2")]
+    {
         let mut world = cluster(in_effect);
         status(&mut world, 3).store_version_on_disk = on_disk;
         offer(&mut world, newest);
@@ -95,6 +92,22 @@ fn stopped_node_with_old_snapshots_can_be_replaced_but_not_upgraded() {
     assert_eq!(up(&world).unwrap().unfinished_store_version, Some(4));
     stop(&mut world, 1);
     world.of(1).stored_versions = Some(StoreVersions { oldest: 2, newest: 3 });
-    assert_rejected(up(&world), "still needs store version 2");
+    assert_rejected(up(&world), "needs store version 2");
     with(&world, |desired, facts| member::replace(desired, facts, "n1", "n4")).unwrap();
+}
+
+#[test]
+fn cluster_older_than_the_previous_release_is_upgraded_only_while_stopped() {
+    for (version, is_too_old) in
+        [("0.1.0", true), ("0.3.0", true), ("0.4.0", false), ("0.10.1", false)]
+    {
+        let mut world = cluster(3);
+        offer(&mut world, 4);
+        status(&mut world, 2).version = version.to_owned();
+        if is_too_old {
+            assert_rejected(up(&world), "run `backup` and `stop --all` with the old paxosctl");
+            (1..=3).for_each(|id| stop(&mut world, id));
+        }
+        up(&world).unwrap();
+    }
 }

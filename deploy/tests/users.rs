@@ -24,8 +24,6 @@ enum Fault {
     /// The next change takes effect, but the node reports an error.
     LosesResponse,
     Stopped,
-    /// The node runs an old release, which does not report connection counts.
-    OldRelease,
 }
 
 struct FakeNode {
@@ -74,11 +72,8 @@ impl Node for FakeNode {
             _ if apply(&mut list, &words) => (0, ""),
             _ => (1, "wrong revision"),
         };
-        let connections = Some([(fingerprint("first"), self.connections.get())].into());
-        let stdout = match self.fault.get() {
-            Fault::OldRelease => serde_json::to_string(&*list).unwrap(),
-            _ => serde_json::to_string(&NodeUsers { list: list.clone(), connections }).unwrap(),
-        };
+        let connections = [(fingerprint("first"), self.connections.get())].into();
+        let stdout = serde_json::to_string(&NodeUsers { list: list.clone(), connections }).unwrap();
         Ok(Output { status, stdout, stderr: stderr.to_owned() })
     }
 }
@@ -226,13 +221,7 @@ async fn removal_is_a_risk_if_any_node_has_connections() {
 #[ignore = "slow"]
 async fn node_without_a_connection_count_is_not_assumed_unused() {
     let expected = Some("may lock out clients that use user app on n3".to_owned());
-    for fault in [
-        Fault::Hangs,
-        Fault::Unreachable,
-        Fault::NoQuorum,
-        Fault::InAnotherCluster,
-        Fault::OldRelease,
-    ] {
+    for fault in [Fault::Hangs, Fault::Unreachable, Fault::NoQuorum, Fault::InAnotherCluster] {
         assert_eq!(
             risk_of_removal(&cluster_without_retries(&[Fault::None, Fault::None, fault])).await,
             expected

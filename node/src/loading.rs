@@ -154,9 +154,6 @@ pub(crate) fn start_engine(
     // A binary that does not support this store version must not apply the journal.
     let newest = settings.store_version_newest;
     ensure_supported(UnsupportedStoreVersion::above(&loaded.configuration, newest))?;
-    if loaded.below > Slot::FIRST {
-        ensure_supported(UnsupportedStoreVersion::dropped(&loaded.configuration))?;
-    }
     let configuration = loaded.configuration.clone();
     let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
     let engine =

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use api::admin::Request;
-use api::crash::{DataRejection, Position};
-use api::start_error::{Reason, StartError};
+use api::crash::Position;
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use node::consensus::replay_check::ReplayMismatch;
@@ -264,12 +263,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        Some(Action::Crashes) => {
-            let mut report = skipping::report(&config)?;
-            report.rejection =
-                diagnosis::diagnose(&config, &path).and_then(rejection_for_release_0_3);
-            print_line(&serde_json::to_string(&report)?);
-        }
+        Some(Action::Crashes) => print_line(&serde_json::to_string(&skipping::report(&config)?)?),
         Some(Action::StoredVersions) => {
             print_line(&serde_json::to_string(&startup::stored_versions(&config, &path)?)?)
         }
@@ -277,16 +271,6 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Some(Action::Backup(verb)) => run_backup(verb, &config, &path)?,
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Converts an error about the node's data into the form that `paxosctl` 0.3 expects.
-fn rejection_for_release_0_3(error: StartError) -> Option<DataRejection> {
-    let is_corruption = match error.reason {
-        Reason::Corrupt | Reason::Fenced => true,
-        Reason::Diverged | Reason::ReplayMismatch => false,
-        _ => return None,
-    };
-    Some(DataRejection { reason: error.message, is_corruption })
 }
 
 /// Verifies the small files that are otherwise read only at startup, so that `paxosctl` detects

@@ -111,7 +111,7 @@ pub(crate) fn store_versions() -> StoreVersions {
     #[cfg(debug_assertions)]
     if let Ok(version) = std::env::var("PAXOS_STORE_VERSION") {
         let newest: u32 = version.parse().expect("PAXOS_STORE_VERSION must be a number");
-        return StoreVersions { oldest: versions.oldest.max(newest.saturating_sub(1)), newest };
+        return StoreVersions { newest, ..versions };
     }
     versions
 }

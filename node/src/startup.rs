@@ -367,9 +367,7 @@ pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option
         snapshot::store_versions_on_disk(&RealDisk::open_to_read(&dir)?.owned_by(owner))?;
     if versions.is_empty() {
         let first = configuration(&initial_members(config, config_path, owner)?.members);
-        // Clamp to the oldest supported version. A new member of an old cluster starts from a
-        // snapshot, so it need not support the version that the cluster was created with.
-        versions.push(first.store_version.max(store_versions().oldest));
+        versions.push(first.store_version);
     }
     versions.sort_unstable();
     Ok(Some(StoreVersions { oldest: versions[0], newest: versions[versions.len() - 1] }))

@@ -39,9 +39,7 @@ pub use self::transfer::{FileId, TransferMessage};
 pub const WIRE_VERSION: u8 = 11;
 /// The oldest frame version that this release reads. A release that raises [`WIRE_VERSION`] must
 /// still read the previous release's version.
-pub const WIRE_VERSION_OLDEST: u8 = 10;
-/// The first frame version in which a heartbeat ends with its [`Pace`].
-pub const PACE_SINCE: u8 = 11;
+pub const WIRE_VERSION_OLDEST: u8 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -160,8 +158,6 @@ impl From<io::Error> for WireError {
 pub struct EncodedFrame {
     /// All bytes before the payloads. [`EncodedFrame::finish`] fills in the header.
     head: Vec<u8>,
-    /// The length of `head` in versions before [`PACE_SINCE`].
-    older_head_len: usize,
     payloads: SmallVec<[Bytes; 1]>,
     is_handshake: bool,
 }
@@ -173,12 +169,11 @@ impl Frame {
         let mut head = Vec::with_capacity(256);
         ([0_u8; FRAME_HEAD_LEN], WIRE_VERSION, &self).serialize(&mut head)?;
         payloads.iter().for_each(|payload: &Bytes| head.put_u32_le(payload.len() as u32));
-        let older_head_len = head.len();
         if let Frame::Paxos(Message::Heartbeat(heartbeat)) = &self {
             heartbeat.pace.serialize(&mut head)?;
         }
         let is_handshake = variant_number(&self) >= HANDSHAKE_KIND_MIN;
-        let frame = EncodedFrame { head, older_head_len, payloads, is_handshake };
+        let frame = EncodedFrame { head, payloads, is_handshake };
         match frame.len_bytes() {
             ..=FRAME_BYTES_MAX => Ok(frame),
             length => Err(WireError::TooLong { length, limit: FRAME_BYTES_MAX }),
@@ -222,9 +217,6 @@ impl EncodedFrame {
 
     /// Fills in the header. Returns the bytes to send first, and the payloads that follow them.
     pub fn finish(mut self, version: u8) -> (Vec<u8>, SmallVec<[Bytes; 1]>) {
-        if version < PACE_SINCE {
-            self.head.truncate(self.older_head_len);
-        }
         let length = (self.len_bytes() - FRAME_HEAD_LEN) as u32;
         let (mut header, body) = self.head.split_at_mut(FRAME_HEAD_LEN);
         body[0] = if self.is_handshake { HANDSHAKE_VERSION } else { version };
@@ -341,9 +333,7 @@ fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
             long => body.slice_ref(long),
         };
     }
-    if let Frame::Paxos(Message::Heartbeat(heartbeat)) = &mut frame
-        && version >= PACE_SINCE
-    {
+    if let Frame::Paxos(Message::Heartbeat(heartbeat)) = &mut frame {
         heartbeat.pace = Pace::deserialize(rest)?;
     }
     // A handshake frame may have trailing fields added by later releases.

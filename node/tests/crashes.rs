@@ -91,7 +91,7 @@ fn send_as_gateway(site: &Site, request: &Request, command: &str) -> Option<u8> 
     Request::Upstream {
         version: VERSION,
         cluster_uuid: config.cluster_uuid.clone(),
-        kind: UpstreamKind::Unstated,
+        kind: UpstreamKind::Own(None),
     }
     .put(&mut bytes);
     request.put(&mut bytes);

@@ -11,6 +11,7 @@
 //! This command only creates missing files. It never changes an existing one.
 
 mod backups;
+mod data_dirs;
 mod disk;
 mod gateway;
 pub(crate) mod golden;

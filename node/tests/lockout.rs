@@ -68,9 +68,6 @@ fn expect_rejected_replay(site: &Site, id: u32) {
     let (code, output) = site.start(id, &[]).wait_for_exit();
     assert_eq!(code, Some(EXIT_DATA), "{output}");
     assert!(!output.contains("node started"), "{output}");
-    // `paxosctl` recognizes a failed rollback by the node's error message, so that message must
-    // still be classified correctly.
-    assert_eq!(api::node_texts::reason_in(&output), Reason::ReplayMismatch, "{output}");
     assert_eq!(site.diagnose(id), Some(Reason::ReplayMismatch));
 }
 

@@ -32,21 +32,6 @@ pub struct CrashReport {
     pub uncertain_before_ms: u64,
     /// The requests that this node skips.
     pub skipped: Vec<Position>,
-    /// Why the node refused to load its data. Used only for nodes that do not support
-    /// `paxos-node diagnose`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "refusal")]
-    pub rejection: Option<DataRejection>,
-}
-
-/// On its last start, the node refused to load its data, and a restart would fail the same way.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DataRejection {
-    /// The node's error message, including the remedy.
-    pub reason: String,
-    /// False if the files are intact, in which case another release may be able to use them.
-    #[serde(rename = "is_damage")]
-    pub is_corruption: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 //! - [`admin`]: admin socket requests and their encoding.
 //! - [`backup`]: reports about backups and disks. [`backup_job`]: the scheduled backup job.
 //! - [`crash`]: the report about a request that crashes a node.
-//! - [`start_error`]: why a node cannot start. [`node_texts`]: the same for release 0.3 nodes.
+//! - [`start_error`]: why a node cannot start.
 //! - [`service`]: the settings and status of a gateway or monitor.
 //! - [`shutdown`]: how long a gateway keeps serving when its machine shuts down.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
@@ -23,7 +23,6 @@ pub mod custom_files;
 pub mod format;
 pub mod last_copy;
 pub mod messages;
-pub mod node_texts;
 pub mod receivers;
 pub mod service;
 pub mod shutdown;

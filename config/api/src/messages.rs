@@ -41,8 +41,7 @@ verbs! {
     Rollback: "rollback", "";
     Destroy: "destroy", "";
     Logs: "logs", "";
-    // Nodes of release 0.3 call corruption "damage".
-    CorruptionLogs: "logs", "--grep corrupt --grep damage";
+    CorruptionLogs: "logs", "--grep corrupt";
     Exec: "exec", "--";
     MemberAdd: "member add", "";
     MemberPromote: "member promote", "";

@@ -165,7 +165,7 @@ pub struct Status {
     pub cluster: String,
     pub name: String,
     pub release: String,
-    /// The process id. A release 0.2 service does not report it, so it defaults to 0.
+    /// The process id.
     pub pid: u32,
     /// The [`Access::revision`] that is in effect.
     pub revision: String,
@@ -198,9 +198,9 @@ pub struct Status {
     pub down_targets: Vec<String>,
     /// Why Grafana would show no graphs even though it is running.
     pub dashboard_problem: Option<String>,
-    /// `None` for a gateway or a release 0.2 monitor.
+    /// `None` for a gateway.
     pub alerts: Option<AlertStatus>,
-    /// `None` for a gateway or a release 0.3 monitor.
+    /// `None` for a gateway.
     pub custom_files: Option<CustomFilesStatus>,
 }
 

@@ -73,8 +73,7 @@ pub struct NodeStatus {
     pub leader_contact_ms: Option<u64>,
     /// How long this node has recognized the current leader without interruption.
     pub leader_for_ms: Option<u64>,
-    /// Number of leader changes in the cluster. A release 0.1 node counts only the changes it has
-    /// seen since startup.
+    /// Number of leader changes in the cluster.
     #[serde(with = "string")]
     pub leader_changes: u64,
     /// The highest ballot that this node has promised. On the leader, this is the ballot it leads
@@ -129,9 +128,7 @@ pub struct NodeStatus {
     pub is_read_only: bool,
     /// True if the identity file or the journal has disappeared from the data directory.
     pub has_lost_data: bool,
-    /// `None` for a release 0.1 node, which does not report it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub scrub: Option<ScrubStatus>,
+    pub scrub: ScrubStatus,
     /// Path of a backup file holding this node's state from before it installed a snapshot. The
     /// file may contain acknowledged writes that the cluster has lost. Set until the operator
     /// removes it.

@@ -25,9 +25,8 @@ pub struct NodeUsers {
     #[serde(flatten)]
     pub list: UserList,
     /// The number of connections to this node for each password [`fingerprint`]. Passwords without
-    /// connections are omitted. `None` for a release 0.1.0 node, which does not count connections.
-    #[serde(default)]
-    pub connections: Option<BTreeMap<String, u32>>,
+    /// connections are omitted.
+    pub connections: BTreeMap<String, u32>,
 }
 
 /// The user list: the part of the `admin user` response that is the same on all nodes.

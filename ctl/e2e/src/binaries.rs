@@ -80,8 +80,7 @@ pub fn write_later_release(path: &Path, count: u32) -> u32 {
     let newest = store_version() + count;
     let mut binary = std::fs::read(node_binary()).unwrap();
     let offset = Marker::find(&binary).unwrap();
-    binary[offset..][..8]
-        .copy_from_slice([newest - 1, newest].map(u32::to_le_bytes).as_flattened());
+    binary[offset..][..8].copy_from_slice([1, newest].map(u32::to_le_bytes).as_flattened());
     std::fs::write(path, binary).unwrap();
     std::fs::set_permissions(path, node_binary().metadata().unwrap().permissions()).unwrap();
     newest

@@ -286,7 +286,7 @@ pub async fn request_snapshot(cluster: &TestCluster, at: u32) {
 
 /// Returns the number of files that a node has repaired since it started.
 pub async fn repaired_count(cluster: &LocalCluster, id: u32) -> u64 {
-    status_of(cluster, id).await.scrub.unwrap().repaired_count
+    status_of(cluster, id).await.scrub.repaired_count
 }
 
 /// Triggers a scrub on a node and waits until all its files are intact. Returns its
@@ -294,7 +294,7 @@ pub async fn repaired_count(cluster: &LocalCluster, id: u32) -> u64 {
 pub async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
     let response: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
     until("the files are intact", async || {
-        let now = status_of(cluster, id).await.scrub.unwrap();
+        let now = status_of(cluster, id).await.scrub;
         Some(now.finished_count) >= response["finished_count"].as_u64() && now.corrupt_count == 0
     })
     .await;

@@ -23,7 +23,6 @@ use crate::error::file_error;
 use crate::error::{Error, Result};
 use crate::files;
 use crate::job::Context;
-use crate::local::markers;
 
 mod component;
 mod owner;
@@ -79,9 +78,6 @@ enum Action {
         #[arg(long)]
         private: bool,
     },
-    /// Removed in release 0.4. Explains the replacement.
-    #[command(hide = true, alias = "down")]
-    Up,
     /// Print the address of the status page. If this machine cannot read the page directly, open an
     /// ssh tunnel to a running node until Ctrl-C.
     Page {
@@ -112,7 +108,6 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             write_files(&inventory, &read_node_statuses(&inventory).await, &args, &dir, context)
                 .await?;
         }
-        Action::Up => return Err(removed_command_error(&dir)),
         Action::TestAlert { within } => test_alert::run(context, *within).await?,
         Action::Page { program: Some(program) } => {
             component::open(context, &cluster::load_inventory_quietly(context)?, program).await?;
@@ -123,22 +118,6 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Explains what replaces `monitor up`, and how to stop the processes that it left running in `dir`.
-fn removed_command_error(dir: &Path) -> Error {
-    let error = Error::usage("`monitor up` and `monitor down` were removed in release 0.4")
-        .hint("add a [monitoring.host] to the inventory, and run `paxosctl up`. It can be this machine")
-        .and_hint("or run `paxosctl monitor render`, which prints how to start Prometheus yourself");
-    // Each process holds a lock on a marker file that contains its pid.
-    let pid_of = |name: &str| {
-        let marker = markers::open_if_locked(&dir.join(format!("{name}.running")))?;
-        Some(io::read_to_string(marker).ok()?.parse::<u32>().ok()?.to_string())
-    };
-    match Vec::from_iter(["prometheus", "grafana"].into_iter().filter_map(pid_of)).join(" ") {
-        pids if pids.is_empty() => error,
-        pids => error.and_hint(format!("`kill {pids}` stops what `monitor up` has started")),
-    }
 }
 
 fn create_dir(dir: &Path) -> Result<()> {

@@ -6,8 +6,6 @@ mod local;
 use std::time::Duration;
 
 use api::messages::{Command, Verb};
-use api::node_texts;
-use api::start_error::Reason;
 use deploy::discovery::differences::Key;
 use deploy::discovery::facts::AllFacts;
 use deploy::execute::run::Run;
@@ -145,26 +143,18 @@ impl Change for StartCommand<'_> {
     }
 }
 
-/// Adds a hint on how to proceed after a failed rollback.
+/// Adds hints on how to proceed after a failed rollback.
 fn with_failed_rollback_hint(error: Error) -> Error {
-    // Detect a replay mismatch from the error text, because the previous release may be 0.3, and
-    // the host has already reverted to the newer release.
-    let has_different_replay = |it: &Error| {
-        let mut reasons = it.causes.iter().map(|cause| node_texts::reason_in(&cause.to_string()));
-        reasons.any(|reason| reason == Reason::ReplayMismatch)
-    };
-    if has_different_replay(&error) || error.others.iter().any(has_different_replay) {
-        return error.hint(
-            "the previous release would replay acknowledged writes with different results. To roll \
-             back with the current data, stop your applications, and run `paxosctl backup` and \
-             `paxosctl stop --all`. Then run `paxosctl restore --set-aside FILE` using the \
-             previous release",
-        );
-    }
-    error.and_hint(
-        "if the nodes crash every time they start, stop them with `paxosctl stop --all`. \
-         `paxosctl rollback` then starts them with their previous release",
-    )
+    error
+        .and_hint(
+            "if the previous release replays the log with different results, stop your \
+             applications, and run `paxosctl backup` and `paxosctl stop --all`. Then run `paxosctl \
+             restore --set-aside FILE` using the previous release",
+        )
+        .and_hint(
+            "if the nodes crash every time they start, stop them with `paxosctl stop --all`. \
+             `paxosctl rollback` then starts them with their previous release",
+        )
 }
 
 impl StartCommand<'_> {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use api::crash::CrashReport;
 use api::format::{parse_sanitized, sanitize_text, sanitize_word};
+use api::service;
 use api::start_error::{Reason, StartError};
 use api::status::{self, NodeStatus};
-use api::{node_texts, service};
 use config::StoreVersions;
 use monitoring::health::Problem;
 use paxos_host::protocol::{
@@ -39,7 +39,6 @@ pub struct Facts {
     /// Name of the host's init process (PID 1), for example systemd.
     pub init: String,
     /// Name of the `paxos-host` binary that this `paxosctl` would install.
-    #[serde(rename = "offered_watcher")]
     pub offered_agent: String,
     /// Names of the releases on the host, oldest first. Omits any release whose binary was modified
     /// after installation.
@@ -79,7 +78,6 @@ pub struct Facts {
     #[serde(skip)]
     pub history: History,
     /// The release and settings before the last change. `None` after a rollback.
-    #[serde(rename = "former")]
     pub previous: Option<PreviousDeployment>,
     /// The store versions supported by the release in `previous`.
     #[serde(skip)]
@@ -93,9 +91,7 @@ pub struct Facts {
     pub data_left_in: Option<String>,
     pub process: Option<Process>,
     /// True if the node binary cannot load its settings, so it would fail to start.
-    #[serde(rename = "refuses_settings")]
     pub has_invalid_settings: bool,
-    #[serde(rename = "service")]
     pub supervisor: SupervisorState,
     pub data: Data,
     pub is_data_dir_missing: bool,
@@ -120,7 +116,6 @@ pub struct Facts {
     /// The ids of the members in `members.toml`.
     pub enrolled: Vec<u32>,
     pub data_disk: Option<Disk>,
-    #[serde(rename = "troubles")]
     pub problems: Vec<DirectoryProblem>,
     pub volatile_deploy_dir: Option<Volatile>,
     pub volatile_data_dir: Option<Volatile>,
@@ -392,9 +387,10 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         crashes: survey.crashes.and_then(|json| parse_sanitized(&json).ok()),
         ..Facts::default()
     };
-    facts.start_error = match survey.diagnosis {
-        Some(json) => parse_sanitized(&json).unwrap_or_default(),
-        None => start_error_without_diagnosis(&facts),
+    facts.start_error = match (survey.diagnosis, &facts.data) {
+        (Some(json), _) => parse_sanitized(&json).unwrap_or_default(),
+        (None, Data::Broken { output }) => Some(StartError::new(Reason::Other, output)),
+        (None, _) => None,
     };
     let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];
     for (name, text) in texts {
@@ -406,15 +402,6 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         facts.set_node_toml(&(settings + &survey.access.unwrap_or_default()));
     }
     Ok(facts)
-}
-
-/// Infers the startup error from the output of other node commands, for when `paxos-node diagnose`
-/// is not available.
-fn start_error_without_diagnosis(facts: &Facts) -> Option<StartError> {
-    if let Data::Broken { output } = &facts.data {
-        return Some(StartError::new(node_texts::reason_in(output), output));
-    }
-    facts.crashes.as_ref()?.rejection.as_ref().map(node_texts::from_rejection)
 }
 
 #[cfg(test)]
@@ -432,7 +419,7 @@ mod tests {
             json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
         let mut survey = json!(Survey::default());
         survey["current"] = deployment.clone();
-        survey["former"] = json!([deployment, ""]);
+        survey["previous"] = json!([deployment, ""]);
         survey["process"] = json!({ "pid": 4, "uptime_seconds": 1, "release": "0123456789ab", "deployment": deployment });
         survey["data"]["content"] = json!({ "identity": identity });
         *survey.pointer_mut(pointer).unwrap() = value;
@@ -445,7 +432,7 @@ mod tests {
             "/current/release",
             "/current/settings",
             "/current/watcher",
-            "/former/0/release",
+            "/previous/0/release",
             "/process/release",
         ] {
             assert!(with(pointer, json!("aaaaaaaaaaaa")).is_ok(), "{pointer}");
@@ -471,19 +458,17 @@ mod tests {
     #[test]
     fn host_strings_cannot_inject_commands_into_hints() {
         let forged = "x; rm -r $HOME";
-        for pointer in
-            ["/arch", "/user", "/init", "/data/left_in", "/data/backup", "/data/missing_backup"]
-        {
+        for pointer in [
+            "/arch",
+            "/user",
+            "/init",
+            "/data/previous_data_dir",
+            "/data/backup",
+            "/data/missing_backup",
+        ] {
             let facts = format!("{:?}", with(pointer, json!(forged)).unwrap());
             assert!(facts.contains("x__rm_-r__HOME") && !facts.contains(forged), "{pointer}");
         }
-    }
-
-    #[test]
-    fn permission_error_from_release_0_3_is_not_reported_as_corruption() {
-        let output = "error: cannot open /d/identity\n  caused by: Permission denied (os error 13)";
-        let facts = with("/data/content", json!({ "broken": { "said": output } })).unwrap();
-        assert_eq!(facts.start_error_reason(), Some(Reason::Permissions));
     }
 
     #[test]

@@ -89,8 +89,7 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
 }
 
 /// Requests a scrub of all files, and waits for it and any repairs to finish.
-/// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data directory,
-/// or runs release 0.1.
+/// Returns `None` if the node cannot scrub: it is down or frozen, crashes, or has no data directory.
 async fn scrub(member: &Member, timeout: Duration) -> Result<Option<ScrubOutcome>> {
     let poll = Poll::within(timeout, POLL_INTERVAL);
     let Some(before) = read_scrub_status(member).await? else { return Ok(None) };
@@ -127,5 +126,5 @@ async fn scrub(member: &Member, timeout: Duration) -> Result<Option<ScrubOutcome
 
 async fn read_scrub_status(member: &Member) -> Result<Option<ScrubStatus>> {
     let report = cluster_state::read_one(member.clone()).await?;
-    Ok(report.status().filter(|it| !it.is_stuck()).and_then(|it| it.scrub))
+    Ok(report.status().filter(|it| !it.is_stuck()).map(|it| it.scrub))
 }

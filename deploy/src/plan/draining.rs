@@ -14,10 +14,6 @@ use crate::error::Result;
 /// active process. A rollback may exceed this by one, so that the last upgrade can always be
 /// undone.
 const DRAINING_MAX: usize = 2;
-/// The newest store version of release 0.2, whose gateway cannot share its port with a second
-/// process. A binary records only its store versions, not its release number, so this is how 0.2 is
-/// recognized.
-const STORE_VERSION_OF_0_2: u32 = 2;
 
 /// Plans `up` for a gateway or monitor. A running gateway keeps its current host agent, because
 /// replacing the agent would terminate all of the gateway's processes. The new agent is installed
@@ -74,17 +70,13 @@ fn why_cannot_drain(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         return Some("its binary was modified");
     };
     let (old, new) = (&process.deployment, &unconfirmed.deployment);
-    let (settings, versions) = match &facts.previous {
-        Some(previous) if unconfirmed.is_rollback => {
-            (&previous.text, facts.previous_store_versions)
-        }
-        _ => (&plan.node_toml, plan.release.as_ref().and_then(|release| release.store_versions)),
+    let settings = match &facts.previous {
+        Some(previous) if unconfirmed.is_rollback => &previous.text,
+        _ => &plan.node_toml,
     };
     let wanted = Values::parse(settings);
     let changes = |name: &str| facts.values.setting(name) != wanted.setting(name);
-    if status.pid == 0 || versions.is_some_and(|it| it.newest <= STORE_VERSION_OF_0_2) {
-        Some("release 0.2 cannot share its port with another process")
-    } else if !status.can_share_ports {
+    if !status.can_share_ports {
         Some("its socket in data_dir is missing")
     } else if facts.supervisor.unconfirmed.is_some() {
         Some("another deployment is still unconfirmed")

@@ -29,10 +29,8 @@ pub enum Step {
     /// the node still needs a restart.
     Stop,
     /// Stop the node that ran on this host before the host was given its current id.
-    #[serde(rename = "stop_former")]
     StopPrevious { pid: u32 },
     /// Like [`Step::SetAside`], for the node stopped by [`Step::StopPrevious`].
-    #[serde(rename = "set_aside_former")]
     SetAsidePrevious,
     /// Verify that no member has applied a request. Members in `unchecked` are exempt.
     CheckNotApplied { position: Position, unchecked: Vec<String> },
@@ -41,7 +39,6 @@ pub enum Step {
     /// Store the host agent and its service definition on the host, for [`Step::Deploy`] to
     /// activate. `boot` is the mechanism that starts the agent at boot once the deployment is
     /// confirmed.
-    #[serde(rename = "set_up_service")]
     SetUpSupervisor { boot: Boot },
     /// Deploy release `to` to the node, with the plan's settings.
     Deploy { from: Option<String>, to: String, activation: Activation },
@@ -124,11 +121,9 @@ pub enum Step {
 #[serde(rename_all = "snake_case")]
 pub enum Activation {
     /// Immediately, because the host has nothing to roll back to.
-    #[serde(rename = "at_once")]
     Immediate,
     /// Once the node has started with the new release and settings and become healthy, which
     /// confirms the deployment.
-    #[serde(rename = "on_trial")]
     Unconfirmed,
     /// Like `Unconfirmed`, but for the release and settings from before the last change.
     Rollback,

@@ -9,6 +9,8 @@ use crate::discovery::facts::{self, AllFacts};
 use crate::error::{Error, Kind, Result};
 
 const FINISH: &str = "finish the upgrade";
+/// The major and minor number of the oldest release that can run beside this one.
+const PREVIOUS_RELEASE: (u32, u32) = (0, 4);
 
 /// Plans raising the store version to the newest one that the running release supports. This
 /// installs nothing, so the `paxosctl` from a later release can finish an earlier upgrade.
@@ -93,6 +95,7 @@ impl Plan {
 /// have to apply.
 pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
+    ensure_no_old_release_runs(facts)?;
     let supported = match host.is_rollback() {
         true => facts[&host.id].previous_store_versions,
         false => host.release.as_ref().and_then(|release| release.store_versions),
@@ -108,22 +111,9 @@ pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Re
              {newest}, or use the previous release to restore a backup taken before the upgrade"
         );
         (has_version, remedy)
-    } else if supported.oldest > newest {
-        let next = newest + 1;
-        let all_support_next =
-            facts::statuses(facts).map(|it| it.store_version_newest).min() >= Some(next);
-        let remedy = match all_support_next {
-            true => "first finish the last upgrade with `paxosctl up --finish`".to_owned(),
-            false => format!(
-                "an upgrade cannot skip a store version. First run `paxosctl up` and \
-                 `paxosctl up --finish` with a release whose newest store version is {next}"
-            ),
-        };
-        (has_version, remedy)
     } else if supported.oldest > oldest {
-        let remedy = "start stopped nodes with `paxosctl start`, then finish the last upgrade with \
-                      `paxosctl up --finish`";
-        (format!("a node still needs store version {oldest} to replay its log"), remedy.to_owned())
+        let remedy = "use a newer release, which supports all earlier store versions";
+        (format!("a node needs store version {oldest} to replay its log"), remedy.to_owned())
     } else {
         return Ok(());
     };
@@ -131,6 +121,26 @@ pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Re
         .on(&*host.name)
         .because(format!("it supports only {supported}, but {conflict}"))
         .hint(format!("nothing was changed; {remedy}")))
+}
+
+/// Fails if a node runs a release that is too old for a rolling upgrade.
+fn ensure_no_old_release_runs(facts: &AllFacts) -> Result<()> {
+    let is_too_old = |status: &&NodeStatus| {
+        let mut numbers = status.version.split('.').map_while(|it| it.parse().ok());
+        numbers.next().zip(numbers.next()).is_some_and(|release| release < PREVIOUS_RELEASE)
+    };
+    let Some(old) = facts::statuses(facts).find(is_too_old) else { return Ok(()) };
+    let (major, minor) = PREVIOUS_RELEASE;
+    Err(Error::new(Kind::Guard, "cannot upgrade this cluster while it runs")
+        .on(&*old.name)
+        .because(format!(
+            "it runs release {}, but a rolling upgrade needs {major}.{minor} or later",
+            old.version
+        ))
+        .hint(
+            "nothing was changed. Stop your applications, and run `backup` and `stop --all` with \
+             the old paxosctl. Then run `paxosctl up` and `paxosctl up --finish` with this one",
+        ))
 }
 
 /// Returns the store versions of the log entries that node `id` may have to apply, from its own

@@ -86,7 +86,7 @@ fn check_lost_data(status: &NodeStatus) -> Option<Problem> {
 
 /// Reports lost slots, corrupt files, or a repair within the last week (PaxosDiskDamaged).
 fn check_corruption(status: &NodeStatus) -> Option<Problem> {
-    let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
+    let (name, scrub) = (&status.name, (!status.has_lost_data).then_some(status.scrub)?);
     if let Some(slots) = status.lost_slots() {
         return Some(
             Problem::new(

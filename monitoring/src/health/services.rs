@@ -299,17 +299,7 @@ fn monitor_problems(name: &str, status: &Status) -> Vec<Problem> {
     if let Some(why) = &status.dashboard_problem {
         problems.push(Problem::new(Severity::Warning, format!("{why:.300}")).advise(details()));
     }
-    match &status.alerts {
-        Some(alerts) => problems.extend(alerting_problems(name, alerts)),
-        None => {
-            let cause = format!(
-                "{name} runs release 0.2, which sends no alerts to the receivers in \
-                 [monitoring.alerts]"
-            );
-            let advice = message!(Verb::Up.on(name), " upgrades it");
-            problems.push(Problem::new(Severity::Warning, cause).advise(advice));
-        }
-    }
+    problems.extend(status.alerts.iter().flat_map(|alerts| alerting_problems(name, alerts)));
     problems
 }
 

@@ -86,7 +86,6 @@ fn each_state_of_the_monitor() {
         ("all receivers fail", alerting(&["email", "slack"], &[])),
         ("a receiver of a custom configuration fails", alerting(&["pagerduty"], &[])),
         ("alert fires", alerting(&[], &["PaxosNodeDown"])),
-        ("release 0.2", ready().map(|status| Status { alerts: None, ..status })),
     ]);
     let row =
         |(name, it)| format!("{name}\n{}", summary(&observe(vec![("monitor", Role::Monitor, it)])));

@@ -141,7 +141,7 @@ pub struct Heartbeat {
     pub requests_grant: bool,
     /// True if the sender is the leader and its election was unplanned. Used only for monitoring.
     pub is_failover: bool,
-    /// Encoded separately in `node/src/wire.rs`, because release 0.2 does not have this field.
+    /// Encoded at the end of the frame, in `node/src/wire.rs`.
     #[borsh(skip)]
     pub pace: Pace,
 }

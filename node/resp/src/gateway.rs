@@ -14,7 +14,6 @@ mod census;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-use borsh::io::{self, Read, Write};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 
@@ -23,12 +22,11 @@ use super::command::{Command, put_word};
 
 /// The name of the command that carries a [`Request`] as its only argument.
 pub const NAME: &[u8] = b"GATEWAY";
-/// The protocol version. A node serves gateways of this version and all earlier ones, because
-/// gateways are upgraded after the cluster. The node replies to a request for a newer version with
-/// a [`Frame::Rejection`].
+/// The protocol version. A node also serves the gateways of the previous release, because gateways
+/// are upgraded after the cluster. The node replies to a request for a newer version with a
+/// [`Frame::Rejection`].
 pub const VERSION: u16 = 1;
-/// The client name of a shared upstream connection, shown to operators. Nodes of release 0.2 also
-/// use this name to recognize such a connection, because they predate [`UpstreamKind`].
+/// The client name of a shared upstream connection, shown to operators.
 pub const SHARED_UPSTREAM_NAME: &str = "gateway-shared";
 /// The client name of a connection that carries commands such as `CLIENT LIST` to a node
 /// other than the client's own.
@@ -118,19 +116,16 @@ pub struct Resumption {
     pub names: [Vec<Vec<u8>>; 3],
 }
 
-/// Whose commands an upstream connection carries. It is the last field of [`Request::Upstream`], so
-/// older nodes ignore it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Whose commands an upstream connection carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[borsh(use_discriminant = true)]
+#[repr(u8)]
 pub enum UpstreamKind {
-    /// The gateway sent no kind, so it is older than release 0.3 and does not understand
-    /// [`Frame::Postponed`].
-    #[default]
-    Unstated,
     /// The connection carries the commands of a single client. The field is that client's address
     /// as the gateway sees it.
-    Own(Option<SocketAddr>),
+    Own(Option<SocketAddr>) = 1,
     /// The connection is shared, so one chunk can contain commands from several clients.
-    Shared,
+    Shared = 2,
 }
 
 impl UpstreamKind {
@@ -144,26 +139,6 @@ impl UpstreamKind {
             address.set_ip(upstream.ip());
         }
         Some(address.to_string())
-    }
-}
-
-impl BorshSerialize for UpstreamKind {
-    fn serialize<W: Write>(&self, out: &mut W) -> io::Result<()> {
-        match self {
-            UpstreamKind::Unstated => Ok(()),
-            UpstreamKind::Own(address) => (1_u8, address).serialize(out),
-            UpstreamKind::Shared => out.write_all(&[2]),
-        }
-    }
-}
-
-impl BorshDeserialize for UpstreamKind {
-    fn deserialize_reader<R: Read>(input: &mut R) -> io::Result<UpstreamKind> {
-        Ok(match u8::deserialize_reader(input) {
-            Ok(1) => UpstreamKind::Own(BorshDeserialize::deserialize_reader(input)?),
-            Ok(2) => UpstreamKind::Shared,
-            _ => UpstreamKind::Unstated,
-        })
     }
 }
 
@@ -199,7 +174,7 @@ pub enum Request {
     /// [`Frame::End`], or with [`Frame::Unknown`] if it does not have all of them.
     Resume(Resumption),
     /// Like `Settle`, but returns only the replies to the commands at `indexes`. [`Frame::End`]
-    /// alone means that none of them was executed. Requires [`Capabilities::RELEASE_0_3`].
+    /// alone means that none of them was executed.
     SettlePart {
         id: ChunkId,
         indexes: Range<u32>,
@@ -238,8 +213,7 @@ pub struct Status {
     /// `client|id`. Empty unless the request set `with_commands`.
     pub repeatable: Vec<String>,
     /// The commands that clients with the same credentials, database and protocol may send on a
-    /// shared connection: non-blocking writes and fast reads. Empty unless requested, and on nodes
-    /// of release 0.1.
+    /// shared connection: non-blocking writes and fast reads. Empty unless requested.
     #[borsh(skip)]
     pub shareable: Vec<String>,
     #[borsh(skip)]
@@ -261,9 +235,8 @@ pub struct Status {
 pub struct Capabilities(u8);
 
 impl Capabilities {
-    /// The node supports the requests added in release 0.3. Earlier releases advertise nothing,
-    /// which decodes as the default value.
-    pub const RELEASE_0_3: Capabilities = Capabilities(1);
+    /// What every node supports. Gateways of release 0.4 look for this value.
+    pub const BASIC: Capabilities = Capabilities(1);
     /// The node also supports [`Request::Blocks`], because store version 3 is in effect.
     pub const BLOCKS: Capabilities = Capabilities(2);
 }

@@ -13,7 +13,6 @@ use crate::exchange::{Event, ValidEntry};
 use crate::log::entry::Entry;
 use crate::log::order::Order;
 use crate::log::time::LogTime;
-use crate::settings::store_versions;
 
 /// Approximate memory overhead of an unapplied slot, on top of its value.
 const SLOT_BYTES: u64 = 512;
@@ -33,35 +32,22 @@ pub enum ProposalOutcome {
 
 /// A configuration requires a store version that this binary does not support. The node must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UnsupportedStoreVersion {
-    #[error(
-        "configuration {number} requires store version {store_version}, but this release supports \
-         only up to {newest}. This node is stopping because it cannot apply newer log entries. \
-         Install the release that the other members run (paxosctl up), then restart this node"
-    )]
-    TooNew { number: u32, store_version: u32, newest: u32 },
-    #[error(
-        "the log requires store version {store_version}, but this release supports no version \
-         below {oldest}. This node is stopping; its data is unchanged. First run a release whose \
-         newest store version is {}, and finish that upgrade (paxosctl up --finish)",
-        .store_version + 1
-    )]
-    TooOld { store_version: u32, oldest: u32 },
+#[error(
+    "configuration {number} requires store version {store_version}, but this release supports \
+     only up to {newest}. This node is stopping because it cannot apply newer log entries. \
+     Install the release that the other members run (paxosctl up), then restart this node"
+)]
+pub struct UnsupportedStoreVersion {
+    pub number: u32,
+    pub store_version: u32,
+    pub newest: u32,
 }
 
 impl UnsupportedStoreVersion {
     /// Returns `Some` if the configuration requires a store version above `newest`.
     pub fn above(configuration: &Configuration, newest: u32) -> Option<UnsupportedStoreVersion> {
         let Configuration { number, store_version, .. } = *configuration;
-        (store_version > newest).then_some(Self::TooNew { number, store_version, newest })
-    }
-
-    /// Returns `Some` if this binary has dropped support for the configuration's store version.
-    pub fn dropped(configuration: &Configuration) -> Option<UnsupportedStoreVersion> {
-        let store_version = configuration.store_version;
-        let oldest = store_versions().oldest;
-        // Version 0 means no version, and occurs only in tests.
-        (1..oldest).contains(&store_version).then_some(Self::TooOld { store_version, oldest })
+        (store_version > newest).then_some(Self { number, store_version, newest })
     }
 }
 
@@ -143,8 +129,7 @@ impl Consensus {
     /// Whether this binary supports the configuration's store version.
     pub(super) fn supports_configuration(&mut self, configuration: &Configuration) -> bool {
         let newest = self.replica.store_version_newest();
-        let unsupported = UnsupportedStoreVersion::above(configuration, newest)
-            .or(UnsupportedStoreVersion::dropped(configuration));
+        let unsupported = UnsupportedStoreVersion::above(configuration, newest);
         self.log.unsupported = self.log.unsupported.or(unsupported);
         unsupported.is_none()
     }

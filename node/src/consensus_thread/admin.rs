@@ -339,7 +339,7 @@ fn node_users(users: &Users, counts: &BTreeMap<UserId, u32>) -> NodeUsers {
             connections.insert(fingerprint(&hex::encode(digest)), *count);
         }
     }
-    NodeUsers { list: user_list(users), connections: Some(connections) }
+    NodeUsers { list: user_list(users), connections }
 }
 
 fn user_list(users: &Users) -> UserList {

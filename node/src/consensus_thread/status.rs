@@ -99,7 +99,7 @@ impl ConsensusThread {
             disk_is_full: self.log_writer.state.is_full() && !has_lost_data,
             journal_is_blocked: self.log_writer.state.is_blocked(),
             is_read_only: replica.leading().is_some() && replica.is_low_on_space(now),
-            scrub: Some(self.setup.scrubber.status(now)),
+            scrub: self.setup.scrubber.status(now),
             last_copy_file: self.snapshots.last_copy_file().map(|path| path.display().to_string()),
             install_blocker: self.snapshots.install_blocker(),
             has_lost_data,
@@ -126,12 +126,7 @@ impl ConsensusThread {
             certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),
             store_version_newest: replica.store_version_newest(),
-            // Report at least the oldest supported version, because until its first snapshot, a new
-            // member knows only the cluster's initial store version.
-            store_version_on_disk: self
-                .snapshots
-                .store_version_on_disk(&self.consensus)
-                .max(crate::settings::store_versions().oldest),
+            store_version_on_disk: self.snapshots.store_version_on_disk(&self.consensus),
             file_differs: self.lease_setting_mismatches(),
             listens_elsewhere: self.listen_address_mismatches(),
             time_ms: now.wall_ms,

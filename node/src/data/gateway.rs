@@ -176,7 +176,7 @@ impl Data {
             shareable: if with_commands { commands::shareable_names() } else { Vec::new() },
             capabilities: match self.store.version() {
                 3.. => Capabilities::BLOCKS,
-                _ => Capabilities::RELEASE_0_3,
+                _ => Capabilities::BASIC,
             },
             pops: if with_commands { commands::pop_names() } else { Vec::new() },
             roster: Some(Roster {

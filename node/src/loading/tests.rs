@@ -334,33 +334,3 @@ fn snapshot_has_the_configuration_in_effect_at_its_slot() {
     assert_eq!((taken.below, taken.configuration.number), (Slot(11), 0));
     assert_eq!([taken.store.version(), node.data.store.version()], [STORE_VERSION_OLDEST; 2]);
 }
-
-#[test]
-fn cluster_that_began_with_a_dropped_version_starts_only_from_a_later_snapshot() {
-    const DROPPED: u32 = STORE_VERSION_OLDEST - 1;
-    for (first_version, snapshot_version, starts) in [
-        (DROPPED, None, false),
-        (DROPPED, Some(DROPPED), false),
-        (DROPPED, Some(STORE_VERSION_OLDEST), true),
-        (STORE_VERSION_OLDEST, None, true),
-    ] {
-        let (journal, snapshots) = (journal_with(&a_log(false)), FaultyDisk::new(2));
-        if let Some(store_version) = snapshot_version {
-            let mut state = RestoredState::empty(Configuration { store_version, ..members() });
-            state.below = Slot(LAST + 1);
-            state.store.set_version(store_version);
-            Files::new(Arc::new(snapshots.clone())).work(SnapshotTask::write(state));
-        }
-        journal.kill();
-        let mut origin = origin(&journal, &snapshots);
-        origin.initial.store_version = first_version;
-        origin.settings.store_version_newest = STORE_VERSION_NEWEST;
-        let rejection = load(origin, now(), &mut |_| ()).err().map(|error| error.to_string());
-        assert_eq!(
-            rejection.is_none(),
-            starts,
-            "{first_version}, {snapshot_version:?}: {rejection:?}"
-        );
-        assert!(rejection.is_none_or(|text| text.contains("paxosctl up --finish")));
-    }
-}

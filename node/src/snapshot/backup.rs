@@ -175,10 +175,9 @@ fn find_backup_name(data_dir: &Path) -> Result<Option<String>> {
     Ok(names.into_iter().find(|name| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part")))
 }
 
-/// Returns the initial store version of a new cluster whose nodes support `newest` and the version
-/// before it. A restored cluster keeps its backup's version if possible, because raising the
-/// version would finalize an upgrade as a side effect. The result does not depend on the oldest
-/// version that this node's release supports, because all nodes must compute the same value.
+/// Returns the initial store version of a new cluster. A restored cluster keeps its backup's version
+/// if that is the one before `newest`, because raising it would finish an upgrade as a side effect.
+/// The previous release must compute the same value, and may not support an older version.
 pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
     let Some(name) = find_backup_name(data_dir)? else { return Ok(newest) };
     let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;

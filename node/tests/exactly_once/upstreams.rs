@@ -40,7 +40,7 @@ impl Upstream {
             &Request::Upstream {
                 version: VERSION,
                 cluster_uuid: String::new(),
-                kind: UpstreamKind::Unstated,
+                kind: UpstreamKind::Own(None),
             },
         );
         self
@@ -133,7 +133,11 @@ pub(crate) fn upstream_for_another_cluster_or_version_is_rejected() {
         let upstream = Upstream { index, id: cluster.client(index) };
         upstream.request(
             &mut cluster,
-            &Request::Upstream { version, cluster_uuid: uuid.into(), kind: UpstreamKind::Unstated },
+            &Request::Upstream {
+                version,
+                cluster_uuid: uuid.into(),
+                kind: UpstreamKind::Own(None),
+            },
         );
         assert!(
             !cluster.nodes[index].data.clients.table.has_room(upstream.id),

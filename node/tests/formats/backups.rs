@@ -63,6 +63,10 @@ const CONTENTS: &[(&str, &str)] = &[
         "XADD large-stream 1-% f %; XDEL large-stream 1-8",
         "XLEN large-stream; XRANGE large-stream 1-7 1-9",
     ),
+    (
+        "XADD jobs IDMP p i * f v; XGROUP CREATE jobs g 0; XREADGROUP GROUP g c STREAMS jobs >; XNACK jobs g FATAL IDS 1 1000-0 FORCE",
+        "XADD jobs IDMP p i * f v; XPENDING jobs g - + 9",
+    ),
     ("SCRIPT LOAD return~1", "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0"),
     ("EVAL return~2 0", "EVAL return~3 0; EVALSHA 7f923f79fe76194c868d7e1d0820de36700eb649 0"),
     (

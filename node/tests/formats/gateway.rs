@@ -22,7 +22,7 @@ fn requests() -> [(&'static str, Request); 7] {
             Request::Upstream {
                 version: VERSION,
                 cluster_uuid: "c1".to_owned(),
-                kind: UpstreamKind::Unstated,
+                kind: UpstreamKind::Own(None),
             },
         ),
         ("open", Request::Open(id.session)),
@@ -88,12 +88,11 @@ fn only_requests_with_a_version_may_have_unknown_fields() {
 }
 
 #[test]
-fn additions_of_release_0_3_keep_their_format() {
+fn messages_for_shared_upstreams_keep_their_format() {
     let upstream =
         |kind| Request::Upstream { version: VERSION, cluster_uuid: "c".to_owned(), kind };
     let id = ChunkId { session: SessionId(2), number: 3 };
     for (request, hex) in [
-        (upstream(UpstreamKind::Unstated), "0101000100000063"),
         (upstream(UpstreamKind::Own(None)), "01010001000000630100"),
         (
             upstream(UpstreamKind::Own("10.0.0.9:7".parse().ok())),

@@ -8,7 +8,7 @@ use node::log::order::BatchName;
 use node::log::order::ProcessId;
 use node::wire::{
     FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, LeaderActivity, LeaderChanges,
-    PACE_SINCE, Pulse, Rejection, RejectionCode, Stats, TransferMessage, Versions, WIRE_VERSION,
+    Pulse, Rejection, RejectionCode, Stats, TransferMessage, Versions, WIRE_VERSION,
     WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{Heartbeat, Message, NodeId, Pace, Slot};
@@ -39,7 +39,7 @@ pub(crate) fn hello() -> Hello {
     }
 }
 
-fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
+fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
     let mut frames: Vec<_> = one_of_each(a_configuration())
         .into_iter()
         .map(|message| (message.kind(), Frame::Paxos(message)))
@@ -69,11 +69,9 @@ fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
     ]);
     let leader_changes = LeaderChanges { ballot: ballot(7), count: 3 };
     frames.push(("figures", Frame::Stats(Stats { leader_changes, lag_slots: Some(12) })));
-    if version >= PACE_SINCE {
-        for (name, pace) in [("pace", Pace::RoundTripUs(300)), ("resigned", Pace::Resigned)] {
-            let heartbeat = Heartbeat { pace, ..Heartbeat::default() };
-            frames.push((name, Frame::Paxos(Message::Heartbeat(heartbeat))));
-        }
+    for (name, pace) in [("pace", Pace::RoundTripUs(300)), ("resigned", Pace::Resigned)] {
+        let heartbeat = Heartbeat { pace, ..Heartbeat::default() };
+        frames.push((name, Frame::Paxos(Message::Heartbeat(heartbeat))));
     }
     frames
 }
@@ -86,13 +84,13 @@ fn decode(bytes: &[u8]) -> Result<Frame, WireError> {
 
 #[test]
 fn frames_keep_their_format() {
-    let today = one_of_each_frame(WIRE_VERSION);
+    let today = one_of_each_frame();
     let today = today.iter().map(|(name, frame)| (*name, frame.clone().into_bytes(WIRE_VERSION)));
     let name = format!("wire-{WIRE_VERSION}.hex");
     golden::check(&name, "WIRE_VERSION in node/src/wire.rs", &golden::lines(today));
     for version in WIRE_VERSION_OLDEST..=WIRE_VERSION {
         let kept = golden::read_lines(&format!("wire-{version}.hex"));
-        let expected = one_of_each_frame(version);
+        let expected = one_of_each_frame();
         assert_eq!(kept.len(), expected.len());
         for ((name, bytes), (expected_name, expected)) in kept.iter().zip(expected) {
             assert_eq!(name, expected_name);

@@ -1,7 +1,5 @@
 //! Tests rolling upgrades. Each release supports its own protocol version and the previous one.
 
-use paxos::{Heartbeat, Pace};
-
 use super::*;
 
 /// The protocol versions that a node of the next release supports.
@@ -57,33 +55,5 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         let newest = NEXT.newest + 1;
         let _far = start(&disks[1], Versions { oldest: NEXT.newest, newest });
         old.until_error(NodeId(2), &["upgrade one release at a time"]).await;
-    });
-}
-
-/// Release 0.2 closes the connection if it receives an unknown field, so the heartbeat's `pace`
-/// field must not be sent to it.
-#[test]
-fn pace_is_sent_only_to_peers_that_support_it() {
-    run(async {
-        let (disks, configuration) = format_cluster::<3>();
-        let previous = Versions { oldest: 9, newest: 10 };
-        let [sender, mut old, mut new] = [(0, Versions::OURS), (1, previous), (2, Versions::OURS)]
-            .map(|(index, versions)| {
-                let disk: &Disk = &disks[index];
-                let settings = ConnectionSettings { versions, ..disk.settings(PeerSecurity::Tls) };
-                disk.start_as(disk.begin_process(), &configuration, settings)
-            });
-        let heartbeat = |pace| Message::Heartbeat(Heartbeat { pace, ..Heartbeat::default() });
-        let sent = heartbeat(Pace::RoundTripUs(300));
-        for to in [2, 3].map(NodeId) {
-            while sender.send(to, &sent) != Sent::Queued {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        }
-        assert_eq!(new.until_message(NodeId(1)).await, sent);
-        assert_eq!(old.until_message(NodeId(1)).await, heartbeat(Pace::Unknown));
-        sender.connections.send_stats(wire::Stats::default());
-        sender.connections.flush();
-        old.until_frame(NodeId(1), &Frame::Stats(wire::Stats::default())).await;
     });
 }

@@ -165,7 +165,7 @@ impl Running {
         admin_request(Request::ScrubSlowly)?;
         let result = work.await;
         let response: serde_json::Value = serde_json::from_str(&admin_request(Request::Scrub)?)?;
-        while node.status().await.and_then(|it| it.scrub).ok_or("the leader exited")?.finished_count
+        while node.status().await.map(|it| it.scrub).ok_or("the leader exited")?.finished_count
             < response["finished_count"].as_u64().unwrap_or(0)
         {
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -341,10 +341,8 @@ pub struct Start {
     /// Whether a running gateway keeps serving alongside the unconfirmed deployment. The old
     /// process starts draining once the deployment is confirmed.
     pub keeps_clients: bool,
-    #[serde(rename = "trial")]
     pub unconfirmed: Option<UnconfirmedDeployment>,
     /// The host rolls back unless it receives a [`Confirm`] within this many seconds.
-    #[serde(rename = "trial_seconds")]
     pub confirm_seconds: u64,
 }
 
@@ -416,7 +414,6 @@ pub struct SetAside {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClearRecovery {
     /// True before a recovery, which needs the directory to exist and be empty.
-    #[serde(rename = "keeps_folder")]
     pub keeps_dir: bool,
 }
 

@@ -93,7 +93,6 @@ pub struct Survey {
     pub init: String,
     /// The digest prefix of the `paxos-host` binary that sent this response. `paxosctl up` would
     /// install this binary as the agent.
-    #[serde(rename = "offered_watcher")]
     pub offered_agent: String,
     /// The names of the intact releases, oldest first. A release is intact if its binary matches
     /// the digest in its name.
@@ -106,10 +105,8 @@ pub struct Survey {
     /// The certificate and key of the automatic CA.
     pub ca: Option<String>,
     /// The deployment that a rollback would select, with the contents of its settings file.
-    #[serde(rename = "former")]
     pub previous: Option<(Deployment, String)>,
     /// The store versions supported by the `previous` deployment's release.
-    #[serde(rename = "former_store_versions")]
     pub previous_store_versions: Option<StoreVersions>,
     /// The store versions needed to load the node's snapshots. Omitted if the node responds to
     /// `/status`.
@@ -124,24 +121,20 @@ pub struct Survey {
     /// The host's copy of the inventory. Omitted if the node is running.
     pub inventory: Option<String>,
     /// The node ids listed in `members.toml`.
-    #[serde(rename = "enrolled")]
     pub member_ids: Vec<u32>,
     pub process: Option<Process>,
     /// The node's `/status` response.
     pub status: Option<String>,
     /// The output of `paxos-node crashes`.
     pub crashes: Option<String>,
-    /// The output of `paxos-node diagnose`. `None` if it failed, as it does in release 0.3.
+    /// The output of `paxos-node diagnose`. `None` if it failed.
     pub diagnosis: Option<String>,
     /// True if `paxos-node` cannot load its settings.
-    #[serde(rename = "refuses_settings")]
     pub rejects_settings: bool,
-    #[serde(rename = "service")]
     pub supervisor: SupervisorState,
     pub data: DataDirectory,
     pub data_volume: Volume,
     pub data_disk: Option<Disk>,
-    #[serde(rename = "troubles")]
     pub problems: Vec<DirectoryProblem>,
     pub volatile_deploy_dir: Option<Volatile>,
     pub volatile_data_dir: Option<Volatile>,
@@ -199,27 +192,20 @@ pub struct SupervisorState {
     pub has_lost_boot_entry: bool,
     pub boot: Boot,
     /// The best boot mechanism available to this account on this host.
-    #[serde(rename = "offered")]
     pub available_boot: Boot,
     /// True if this host can enforce `memory_max`.
-    #[serde(rename = "limits_memory")]
     pub can_limit_memory: bool,
     /// True if the agent is running, so the node is restarted after a crash.
-    #[serde(rename = "is_watched")]
     pub is_agent_running: bool,
     /// True if an operator stopped the node, so it stays stopped after a reboot.
     pub is_stopped: bool,
     /// True if an operator stopped this particular node, for example for a repair.
-    #[serde(rename = "is_held")]
     pub is_held_stopped: bool,
     /// True if the installed agent is running a gateway and can start an unconfirmed deployment
     /// alongside it.
-    #[serde(rename = "can_start_beside")]
     pub can_start_alongside: bool,
     /// Number of old gateway processes that are still running and have not been told to exit.
-    #[serde(rename = "retired_count")]
     pub draining_count: usize,
-    #[serde(rename = "trial")]
     pub unconfirmed: Option<UnconfirmedDeployment>,
 }
 
@@ -232,7 +218,6 @@ pub struct DataDirectory {
     pub nested_node: Option<String>,
     /// The previous data directory, if the inventory specifies a new one and the data has not been
     /// moved yet.
-    #[serde(rename = "left_in")]
     pub previous_data_dir: Option<String>,
     /// The name of a backup that the node would load on its first start.
     pub backup: Option<String>,
@@ -255,16 +240,11 @@ pub enum Data {
     Identity(Identity),
     /// The directory contains files but no identity, and no node binary is available to inspect
     /// them.
-    #[serde(rename = "unread")]
     Unidentified { files: u64 },
     /// The data cannot be read right now, for example because of its permissions.
-    #[serde(rename = "not_now")]
     Unavailable { why: String },
     /// `paxos-node` tried to read the data directory and failed.
-    Broken {
-        #[serde(rename = "said")]
-        output: String,
-    },
+    Broken { output: String },
 }
 
 /// How the data directory's volume compares with the one the node last ran on. The strings are
@@ -320,10 +300,8 @@ pub enum Volatile {
 /// A problem with one of the node's directories. `paxosctl` turns it into a message and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryProblem {
-    #[serde(rename = "folder")]
     pub directory: Directory,
     /// Where the cause lies: the directory itself, one of its parents, or a mount point.
-    #[serde(rename = "place")]
     pub location: String,
     pub cause: Cause,
 }
@@ -343,24 +321,18 @@ pub enum Cause {
     ReadOnly,
     NoExec,
     /// An account other than root can write to the path.
-    #[serde(rename = "open")]
     WritableByOthers,
     /// The path is owned by an account other than root.
-    #[serde(rename = "foreign")]
     ForeignOwner,
     /// The node's account is not allowed to enter the directory.
-    #[serde(rename = "closed")]
     Inaccessible,
     /// The data directory is not owned by the node's account, and its owner cannot safely be
     /// changed.
-    #[serde(rename = "data_of_other_account")]
     DataOwnedByOtherAccount,
     /// The deploy directory is not owned by the login account, which does not use sudo.
-    #[serde(rename = "not_of_login")]
     NotOwnedByLogin,
     /// The login account cannot write to the path.
     Unwritable,
-    #[serde(rename = "not_a_folder")]
     NotADirectory,
     NoSpace,
     Quota,
@@ -372,7 +344,6 @@ pub enum Cause {
 pub enum StatusResponse {
     Stopped,
     /// The node is running but not responding.
-    #[serde(rename = "Silent")]
     Unresponsive,
     /// The node responded with an error, because it is still reading its journal.
     Loading(String),
@@ -399,26 +370,21 @@ pub struct Downloaded {
 pub struct Probe {
     pub machine_id: String,
     /// Problems that only a write reveals, such as an exceeded quota.
-    #[serde(rename = "troubles")]
     pub problems: Vec<DirectoryProblem>,
     pub ports: Vec<(u16, PortUse)>,
     /// The lowest port that an unprivileged process may listen on.
     pub lowest_port: u16,
     /// True if the address that the node would listen on is not assigned to this host.
-    #[serde(rename = "lacks_listen_address")]
     pub is_listen_address_missing: bool,
     /// The hard limit on open files for a login session, and for the running node.
     pub nofile: u64,
-    #[serde(rename = "nofile_of_node")]
     pub node_nofile: Option<u64>,
     pub syncs_us: Vec<u64>,
     /// True if systemd kills an account's processes at logout.
     pub kills_user_processes: bool,
     /// True if cron is running, but the node's account is not allowed to have a crontab.
-    #[serde(rename = "is_refused_by_cron")]
     pub is_denied_by_cron: bool,
     /// The directories on disks that would not be mounted at the next boot.
-    #[serde(rename = "mounted_by_hand")]
     pub manually_mounted: Vec<Directory>,
     /// True if the data directory's file system needs free space to overwrite a file.
     pub is_data_copy_on_write: bool,
@@ -453,7 +419,6 @@ pub enum Connection {
     /// request.
     Accepted {
         took_us: u64,
-        #[serde(rename = "answer")]
         response: String,
     },
     Refused {
@@ -507,7 +472,6 @@ pub struct Stopped {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
-    #[serde(rename = "Trouble")]
     DirectoryProblem(DirectoryProblem),
     /// Another command holds the operator lock.
     Locked(LockStatus),

@@ -82,9 +82,7 @@ async fn count_once(node: &impl Node, users: &Users) -> Result<BTreeMap<String, 
     if node.cluster_uuid().await? != users.cluster_uuid {
         return Err(Error::new(Kind::Guard, "the node belongs to another cluster"));
     }
-    let too_old_error =
-        || Error::new(Kind::Remote, "its release is too old; upgrade it with `paxosctl up`");
-    users_at(node).await?.connections.ok_or_else(too_old_error)
+    Ok(users_at(node).await?.connections)
 }
 
 impl Connections {

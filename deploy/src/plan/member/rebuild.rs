@@ -41,7 +41,7 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
         status.leader.is_some()
             && !status.has_lost_data
             && !stale_members(statuses(facts)).contains(&status.id)
-            && status.scrub.is_none_or(|it| it.corrupt_count == 0)
+            && status.scrub.corrupt_count == 0
     };
     let is_healthy = facts.get(&host.id).is_some_and(|host_facts| {
         host_facts.identity().is_some()

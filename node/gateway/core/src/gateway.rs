@@ -192,10 +192,6 @@ impl Gateway {
                     .is_err()
                 {
                     client.on_upstream_lost(shared);
-                } else if client.skips_next_reply() {
-                    // The incoming reply belongs to another client, so discard it as it arrives.
-                    // Otherwise every client of the shared chunk would buffer the same large reply.
-                    shared.sockets.drop_partial_reply(socket);
                 }
             }),
             Some(Role::PreviousUpstream { client }) => self.change(client, |client, shared| {

@@ -67,8 +67,8 @@ impl SentChunk {
 
     /// Returns the request that asks a node whether this chunk of commands was executed and, if so,
     /// to resend its replies.
-    pub(crate) fn begin_settle(&mut self, supports_settle_part: bool) -> Request {
-        if rule!(ClientSettlesOnlyItsCommand, self.is_shared && supports_settle_part) {
+    pub(crate) fn begin_settle(&mut self) -> Request {
+        if rule!(ClientSettlesOnlyItsCommand, self.is_shared) {
             self.next_index = self.handled_count;
             let indexes = self.handled_count as u32..self.command_count as u32;
             return Request::SettlePart { id: self.id, indexes };
@@ -79,7 +79,7 @@ impl SentChunk {
 
     pub(crate) fn note_reply(&mut self) -> ReplyStatus {
         assert!(
-            self.next_index <= self.handled_count || self.is_shared,
+            self.next_index <= self.handled_count,
             "the gateway received a reply to a chunk but did not forward it to the client"
         );
         self.delay = None;
@@ -93,12 +93,6 @@ impl SentChunk {
         }
         self.handled_count += 1;
         ReplyStatus::New
-    }
-
-    /// Whether the next reply belongs to another client of a shared chunk. Nodes of release 0.2
-    /// resend all of a chunk's replies, not just this client's.
-    pub(crate) fn skips_next_reply(&self) -> bool {
-        self.is_shared && !(self.handled_count..self.command_count).contains(&self.next_index)
     }
 
     /// Whether the client has received replies to all its commands in this chunk.

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use bytes::{Buf, BytesMut};
-use resp::gateway::{frame_bytes, header, kind};
 use rustc_hash::FxHashMap;
 
 use crate::events::Event;
@@ -194,18 +193,6 @@ impl Sockets {
     pub(crate) fn swap_unread(&mut self, socket: Socket, unread: &mut Buffer) {
         if let Some(connection) = self.open.get_mut(&socket) {
             std::mem::swap(&mut connection.unread, unread);
-        }
-    }
-
-    /// Discards the received part of an incomplete `Frame::Executed`. The remainder is then parsed
-    /// as a shorter frame.
-    pub(crate) fn drop_partial_reply(&mut self, socket: Socket) {
-        let Some(Connection { unread, .. }) = self.open.get_mut(&socket) else { return };
-        if let Some(total_bytes) = frame_bytes(&unread.bytes)
-            && unread.bytes[0] == kind::EXECUTED
-        {
-            let rest = header(kind::EXECUTED, total_bytes - unread.bytes.len());
-            *unread = Buffer { bytes: rest[..].into(), removed_bytes: 0 };
         }
     }
 

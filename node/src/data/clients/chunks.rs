@@ -148,14 +148,13 @@ impl ClientTable {
     /// Notifies the gateway that the store has postponed a request. Does nothing unless this is an
     /// upstream connection.
     pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
-        let kind =
-            self.get(id).and_then(|client| client.connection.upstream_kind).unwrap_or_default();
+        let Some(kind) = self.get(id).and_then(|client| client.connection.upstream_kind) else {
+            return;
+        };
         if rule!(PostponedChunkDropsNeighbors, kind == UpstreamKind::Shared) {
             self.update(id, Client::drop_further_commands);
         }
-        if kind != UpstreamKind::Unstated {
-            self.send_frame(id, &Frame::Postponed);
-        }
+        self.send_frame(id, &Frame::Postponed);
     }
 
     /// Sends an executed chunk's cached reply frames to the gateway that asked for its outcome.

@@ -121,7 +121,7 @@ mod tests {
     fn dismissed_upstream_with_long_backlog_closes_at_a_frame_boundary() {
         for sent_bytes in [0, 1, 1_004, 1_005, 1_007, 100_000] {
             let mut client = Client::default();
-            client.connection.become_upstream(Default::default());
+            client.connection.become_upstream(store::resp::gateway::UpstreamKind::Own(None));
             for _ in 0..1_000 {
                 client.queue_push(&[b'x'; 1_000]);
             }

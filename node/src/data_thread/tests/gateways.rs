@@ -20,7 +20,7 @@ async fn upstream(alone: &SingleNode) -> TcpStream {
         Request::Upstream {
             version: VERSION,
             cluster_uuid: String::new(),
-            kind: UpstreamKind::Unstated,
+            kind: UpstreamKind::Own(None),
         },
     )
     .await;

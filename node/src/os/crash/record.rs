@@ -142,7 +142,6 @@ impl Record {
             applied_slot: self.applied_slot,
             uncertain_before_ms: self.uncertain_before_ms,
             skipped,
-            rejection: None,
         }
     }
 }

@@ -9,7 +9,7 @@ use super::seconds;
 
 pub(super) fn set(exposition: &Exposition, status: &NodeStatus) {
     let configuration = &status.configuration;
-    let scrub = status.scrub.unwrap_or_default();
+    let scrub = status.scrub;
     for (metric, value) in [
         (&table::CONFIGURATION_NUMBER, configuration.number.into()),
         (&table::VOTERS, configuration.voters().count() as u64),

@@ -332,21 +332,6 @@ pub(super) fn encoded(text: &str) -> String {
         .collect()
 }
 
-/// Release 0.3 could leave a Prometheus running, and has the only command that stops it.
-#[test]
-#[ignore = "needs root"]
-fn removed_commands_explain_the_replacement_and_how_to_stop_old_processes() {
-    let dir = tempfile::tempdir().unwrap();
-    let monitor =
-        |action| paxosctl(&["monitor", action, "--dir", dir.path().to_str().unwrap()]).expect(2);
-    monitor("up").prints("[monitoring.host]").prints("monitor render").never_prints("kill");
-    let mut marker = std::fs::File::create(dir.path().join("prometheus.running")).unwrap();
-    write!(marker, "4321").unwrap();
-    monitor("down").never_prints("kill");
-    marker.lock().unwrap();
-    monitor("down").prints("`kill 4321`");
-}
-
 /// An alert's text includes the labels `peer` and `kind`, and each alert sets `severity` and
 /// `alertname`. A hostile node must not control any of them.
 #[test]

@@ -33,8 +33,6 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
     ctl("up").expect(0).never_prints(UNFINISHED);
     assert_eq!(in_effect("n1"), first, "a new cluster has the newest version of its release");
     ctl("call INCR visits").expect(0);
-    write_later_release(&binary, 3);
-    ctl("up --yes").expect(7).prints("cannot skip a store version");
 
     // The new member runs a later release. It must replay the whole log with the cluster's first
     // store version, not with the newest one that it supports.
@@ -47,10 +45,8 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
     ctl("up --yes --allow undo-rollback").expect(0);
     ctl("status").prints(UNFINISHED);
 
-    // The next release cannot be installed until this upgrade is finished, but it can be used to
-    // run `up --finish`.
+    // The `paxosctl` of the next release can finish this upgrade.
     write_later_release(&binary, 3);
-    ctl("up --yes").expect(7).prints("first finish the last upgrade");
     let plan = ctl("up --finish --dry-run --detailed-exitcode -o json").expect(10).json();
     assert_eq!(plan["steps"][0]["to"], second, "{plan}");
     ctl("up --finish").expect(2).prints("cannot be rolled back to its previous release");
@@ -62,15 +58,13 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
     ctl("status").never_prints(UNFINISHED);
     ctl("rollback -n n1 --yes").expect(7).prints("a finished upgrade cannot be rolled back");
 
-    // Add a member whose release no longer supports the cluster's first store version.
     list_hosts(3);
     ctl("member add n3 --yes").expect(0);
     assert_eq!(in_effect("n3"), second);
 
     ctl("stop --all --yes").expect(0);
     ctl("rollback -n n1 --yes").expect(7).prints("a finished upgrade cannot be rolled back");
-    // Corrupt the newest snapshots. The nodes fall back to the previous ones, which must not need
-    // the first store version either.
+    // Corrupt the newest snapshots. The nodes fall back to the previous ones.
     for host in ["n1", "n2"] {
         let newest = "$(ls /var/lib/paxos/snapshots/snapshot-* | tail -n 1)";
         site.lab.output(host, &format!("truncate -c -s 10 {newest}")).unwrap();
@@ -104,7 +98,7 @@ fn restore_does_not_finish_an_upgrade() {
 }
 
 #[test]
-fn run_with_keep_upgrades_its_data_but_cannot_skip_a_store_version() {
+fn run_with_keep_upgrades_its_data_across_several_store_versions() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_base_port();
     let run = |binary: &Path| {
@@ -113,20 +107,10 @@ fn run_with_keep_upgrades_its_data_but_cannot_skip_a_store_version() {
         command.arg(port.to_string()).arg("--binary").arg(binary).current_dir(&directory);
         CommandOutput::of(command.output().unwrap())
     };
-    let data = || {
-        let files = format!("find .run/{port}/n1/data/journal .run/{port}/n1/data/snapshots");
-        let script = format!("{files} -type f ! -name lock -exec cksum {{}} +");
-        let output = Command::new("sh").args(["-c", &script]).current_dir(&directory).output();
-        CommandOutput::of(output.unwrap()).expect(0).prints("journal/").stdout
-    };
     run(node_binary()).expect(0).never_prints("upgraded the data");
     let later = directory.path().join("paxos-node");
     // In the first round, the node has only a journal. In the second round, it has snapshots.
-    for count in [1, 2] {
-        let before = data();
-        write_later_release(&later, count + 1);
-        assert_ne!(run(&later).prints("this release supports no version below").code, 0);
-        assert_eq!(data(), before);
+    for count in [2, 4] {
         let version = write_later_release(&later, count);
         run(&later).expect(0).prints(&format!("previous run to store version {version}"));
     }

@@ -23,9 +23,7 @@ impl Client {
             // The chunk was sent on an earlier connection, so ask for its outcome (settle it) on
             // this one.
             if !matches!(upstream.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
-                let request = chunk.begin_settle(
-                    shared.nodes.has_capabilities(upstream.node, Capabilities::RELEASE_0_3),
-                );
+                let request = chunk.begin_settle();
                 upstream.send_request(&request, Some(Awaited::Settle), &mut shared.sockets);
             }
             return;

@@ -141,12 +141,6 @@ impl Client {
         }
     }
 
-    /// Whether the client is fetching a shared chunk's outcome, and the next reply belongs to
-    /// another client's command.
-    pub(crate) fn skips_next_reply(&self) -> bool {
-        self.chunk.as_ref().is_some_and(SentChunk::skips_next_reply)
-    }
-
     pub(crate) fn stop_sharing(&mut self, shared: &Shared) {
         self.shares_from_us = shared.now_us + SHARING_COOLDOWN_US;
     }

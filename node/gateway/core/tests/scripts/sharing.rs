@@ -20,7 +20,7 @@ struct ClientGroup {
 }
 
 impl ClientGroup {
-    /// Creates a group whose nodes behave like release 0.2, without [`Capabilities::BLOCKS`].
+    /// Creates a group whose nodes do not have [`Capabilities::BLOCKS`].
     fn new(command: &str) -> ClientGroup {
         ClientGroup::on(Harness::sharing(), command)
     }
@@ -117,10 +117,10 @@ fn error_for_the_first_client_returns_the_others_to_their_own_upstreams() {
 fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
     let mut group = ClientGroup::writing();
     group.harness.reply(group.shared, &[Close]);
-    assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
-    for upstream in group.own {
-        group.harness.reply(upstream, &[Executed(b"a"), Executed(b"b"), End]);
-    }
+    assert_eq!(group.sent_on_own(), ["settle 3.2 0..1", "settle 3.2 1..2", "settle 3.2 2..3"]);
+    group.harness.reply(group.own[0], &[Executed(b"a"), End]);
+    group.harness.reply(group.own[1], &[Executed(b"b"), End]);
+    group.harness.reply(group.own[2], &[End]);
     assert_eq!(group.replies(), ["a", "b", ""]);
     assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
 }
@@ -163,7 +163,7 @@ fn hang_up_during_a_dry_run_closes_the_shared_upstream_and_settles() {
     group.harness.run_ticks(4);
     group.harness.end(group.clients[0]);
     assert!(group.harness.is_closed(group.shared));
-    group.harness.expect("link; AUTH app secret; settle 3.2", &[Reply(OK), End]);
+    group.harness.expect("link; AUTH app secret; settle 3.2 0..1", &[Reply(OK), End]);
     assert!(group.harness.is_closed(group.clients[0]));
 }
 
@@ -192,7 +192,7 @@ fn slow_write_keeps_its_upstream_until_its_node_is_lost() {
     group.harness.nodes.remove("n1");
     group.harness.run_ticks(6);
     assert!(group.harness.is_closed(group.shared));
-    group.harness.expect("link; AUTH app secret; settle 3.2", &[]);
+    group.harness.expect("link; AUTH app secret; settle 3.2 2..3", &[]);
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn killed_client_gets_no_reply_and_the_others_continue() {
     group.harness.reply(group.own[1], &[Close]);
     group.harness.reply(group.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
     assert_eq!(group.replies(), ["a", "", "c"]);
-    group.harness.expect("link; AUTH app secret; settle 3.2", &[]);
+    group.harness.expect("link; AUTH app secret; settle 3.2 1..2", &[]);
 }
 
 #[test]
@@ -275,24 +275,6 @@ fn idle_shared_upstream_is_closed() {
     group.harness.run_ticks(20);
     assert!(group.harness.is_closed(group.shared));
     assert_eq!(group.own.map(|upstream| group.harness.is_closed(upstream)), [false; 3]);
-}
-
-#[test]
-fn large_reply_in_a_broken_chunk_is_buffered_only_for_its_client() {
-    let mut group = ClientGroup::writing();
-    group.harness.end(group.shared);
-    assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
-    let (job, mut frames) = (vec![b'x'; MEMORY_BYTES_MAX / 2], Vec::new());
-    for frame in [Executed(b"a"), Executed(&job), End] {
-        frame.put(&mut frames);
-    }
-    for piece in frames.chunks(64 << 10) {
-        for upstream in group.own {
-            group.harness.receive(upstream, piece);
-        }
-    }
-    assert_eq!(group.harness.reasons(), []);
-    assert_eq!(group.replies().map(|reply| reply.len()), [1, job.len(), 0]);
 }
 
 #[test]
@@ -355,23 +337,6 @@ fn client_with_partial_replies_settles_only_the_missing_ones() {
     group.harness.reply(group.shared, &vec![Executed(OK); 4]);
     group.harness.end(group.shared);
     assert_eq!(group.sent_on_own(), ["", "settle 3.2 4..6", "settle 3.2 6..9"]);
-}
-
-#[test]
-fn client_with_partial_replies_skips_other_replies_from_an_old_node() {
-    let mut group = ClientGroup::new("INCR n");
-    group.send_all("INCR n; INCR n");
-    group.sent_on_shared();
-    let frames =
-        [Executed(b"a"), Executed(b"b"), Executed(b"c"), Executed(b"d"), Executed(b"e"), End];
-    group.harness.reply(group.shared, &frames[..1]);
-    group.harness.end(group.shared);
-    assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
-    for upstream in group.own {
-        group.harness.reply(upstream, &frames);
-    }
-    assert_eq!(group.replies(), ["ab", "cd", "e"]);
-    assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
 }
 
 #[test]

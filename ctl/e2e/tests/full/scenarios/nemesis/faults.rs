@@ -220,8 +220,9 @@ impl Fleet {
             format!("printf X | dd bs=1 seek={FIRST_GROUP_OFFSET} conv=notrunc of=$({oldest})");
         self.shell(&host, &change);
         evidence.extend(self.end(killed));
-        let repaired =
-            within(SOON, || self.statuses().get(&node)?.scrub.filter(|it| it.repaired_count > 0));
+        let repaired = within(SOON, || {
+            Some(self.statuses().get(&node)?.scrub).filter(|it| it.repaired_count > 0)
+        });
         evidence.push(Evidence::of(repaired.is_some(), format!("n{node} repaired its journal")));
         evidence
     }

@@ -13,6 +13,7 @@
 //! not lock them out.
 
 mod services;
+mod stopped;
 
 use std::collections::BTreeSet;
 use std::fs;

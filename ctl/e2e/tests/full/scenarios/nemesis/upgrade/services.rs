@@ -32,33 +32,21 @@ mod long_runs {
         let system = &installation.system;
         installation.check("Installed", &HOSTS);
 
-        let status = system.ctl("status -o json").json();
-        let is_from_0_2 = status["companions"][0]["status"]["can_share_ports"] == false;
-        let warning = if is_from_0_2 { "release 0.2 cannot share" } else { "without closing" };
-        // A gateway newer than release 0.2 would be upgraded even though it has clients, so exclude
-        // `busy` explicitly in that case.
-        let up = if is_from_0_2 { "up --yes" } else { "up --yes -n n1,n2,n3,idle,monitor" };
-
-        // An `up` that postpones the upgrade of `busy` is partly done.
-        let code = if is_from_0_2 { 9 } else { 0 };
-
+        // Leave out `busy`, so that an older gateway serves the newer nodes.
+        let up = "up --yes -n n1,n2,n3,idle,monitor";
         system.with_queue([BUSY, BUSY], || {
             installation.await_clients([2, 0]);
-            system.ctl(up).expect(code).prints(warning);
-            system
-                .ctl(up)
-                .expect(code)
-                .prints("No changes before the last")
-                .never_prints(" started ");
+            system.ctl(up).expect(0).prints("without closing");
+            system.ctl(up).expect(0).prints("No changes before the last").never_prints(" started ");
             installation.check("Upgraded", &[BUSY]);
 
             system.ctl("rollback --yes").expect(0);
             installation.check("NodesRolledBack", &["n1", "n2", "n3", BUSY]);
-            system.ctl("rollback -n idle,monitor --yes").expect(0).prints(warning);
+            system.ctl("rollback -n idle,monitor --yes").expect(0).prints("without closing");
             installation.check("AllRolledBack", &HOSTS);
 
             installation.await_clients([2, 0]);
-            system.ctl(&format!("{up} --allow undo-rollback")).expect(code);
+            system.ctl(&format!("{up} --allow undo-rollback")).expect(0);
             system.ctl("up --finish --yes").expect(0);
             installation.check("Finished", &[BUSY]);
         });
@@ -92,8 +80,6 @@ impl Installation {
         system.head = system.head.replace(ALLOW_PLAIN, older_tls_line());
         let (site, releases) = (system.site(), &system.releases);
         let inbox = Inbox::on(site, MONITOR);
-        // Configure Alertmanager with its own file, because release 0.2 does not support
-        // `[monitoring.alerts]`.
         let receiver = format!(
             "route: {{receiver: team, group_wait: 0s, group_by: [alertname]}}\n\
              receivers: [{{name: team, webhook_configs: [{{url: 'http://{}/hook'}}]}}]",
