@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::DataThread;
 
-/// Covers the delay with which a node publishes that it has lost its leader.
+/// Covers the time between two statuses. An absence can begin that much later than it seems to.
 const MARGIN: Duration = Duration::from_secs(1);
 
 impl DataThread {
@@ -23,7 +23,7 @@ impl DataThread {
         let mut ids = Vec::new();
         for (id, socket) in &self.connections.sockets {
             let is_direct = self.data.clients.table.get(*id).is_some_and(|it| it.is_direct());
-            if is_direct && socket.opened_at <= began_at {
+            if is_direct && socket.opened_at <= began_at + MARGIN {
                 ids.push(*id);
             }
         }

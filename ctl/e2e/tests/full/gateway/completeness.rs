@@ -66,6 +66,7 @@ async fn each_command_for_all_nodes_is_complete_or_says_what_is_missing() {
         assert!(reply.contains(expected), "{command} in a transaction: {reply}");
     }
 
+    let latest = connect_directly(&mut cluster, follower);
     cluster.node(follower).pause();
     for (command, [_, expected, _]) in COMMANDS {
         let reply = reply_to(&mut operator, command);
@@ -78,6 +79,7 @@ async fn each_command_for_all_nodes_is_complete_or_says_what_is_missing() {
     }
     cluster.node(follower).resume();
     direct.expect_eof();
+    latest.expect_eof();
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     gateway.until_metric("serving_nodes", |count| count == 3.0).await;
     assert_all_are_complete(&mut operator);
