@@ -243,9 +243,13 @@ impl Stream {
     }
 
     /// Gives the pending entries without a consumer to one with an empty name, for a target that
-    /// does not have `XNACK`. They are idle for so long that any consumer can claim them.
+    /// does not have `XNACK`. They are idle for so long that any consumer can claim them. Such a
+    /// target would also overflow the delivery count that `XNACK FATAL` sets, so that is lowered.
     pub(crate) fn assign_unowned(&mut self) {
         for group in &mut self.groups {
+            for delivery in group.pending.values_mut().filter(|it| it.count == i64::MAX) {
+                delivery.count = i32::MAX.into();
+            }
             for delivery in group.pending.values_mut().filter(|it| it.consumer.is_none()) {
                 group.consumers.insert(delivery.consumer.insert(Bytes::new()).clone());
             }

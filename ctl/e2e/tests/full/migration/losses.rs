@@ -41,6 +41,7 @@ fn idempotency_ids_are_dropped_for_an_older_target_only_with_consent() {
     assert_eq!(redis.call("DBSIZE"), "0");
     cluster.ctl(&["export", &redis.url, "--drop-idmp-ids"]).expect(0).prints("XADD IDMP");
     assert!(redis.call("XAUTOCLAIM orders g other 3600000 0").contains(" n 2"));
+    assert!(redis.call("XPENDING orders g - + 9").contains(" 2147483648"));
 }
 
 #[test]
