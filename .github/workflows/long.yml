@@ -32,11 +32,16 @@ jobs:
           - cargo xtask compat --gateway
           - cargo xtask failover --check
           - cargo xtask migrate
-          - bash -ec 'for release in a2328ca6 d6b9cdf32 ede4e2dc 628fd1606; do cargo xtask upgrade $release; done'
+          - cargo xtask upgrade a2328ca6
+          - cargo xtask upgrade d6b9cdf32
+          - cargo xtask upgrade ede4e2dc
+          - cargo xtask upgrade 628fd1606
           - make run PROFILE=release CLIENTS=256 DURATION=10m STEADY=1
           - cargo xtask measures
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The upgrade runs build earlier releases.
       - uses: ./.github/actions/as-root
         with:
           command: .ci/setup long; PAXOS_REQUIRE=all ${{ matrix.command }}
