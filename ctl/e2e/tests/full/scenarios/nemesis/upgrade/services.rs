@@ -47,15 +47,16 @@ mod long_runs {
 
             installation.await_clients([2, 0]);
             system.ctl(&format!("{up} --allow undo-rollback")).expect(0);
-            system.ctl("up --finish --yes").expect(0);
-            installation.check("Finished", &[BUSY]);
+            installation.check("UpgradedAgain", &[BUSY]);
         });
 
-        // The clients stay with the older gateway process, which must switch to TLS too.
+        // The clients stay with the older gateway process, which must switch to TLS too, and
+        // serve the new store version.
         system.with_queue([BUSY, BUSY], || {
             system.ctl("up --yes --allow lockout").expect(0).prints("~ tls: allowed -> required");
             system.ctl("rollback --yes").expect(0);
             system.ctl("up --yes --allow undo-rollback").expect(0);
+            system.ctl("up --finish --yes").expect(0);
         });
         installation.check("AllUpgraded", &[]);
         system
