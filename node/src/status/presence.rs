@@ -24,7 +24,10 @@ pub struct Presence {
 
 impl Presence {
     pub(super) fn observe(&mut self, status: &NodeStatus, now: Instant) {
-        if status.leader.is_some()
+        if status.peers.is_empty() {
+            // No other node can report this one as absent.
+            self.leader_seen_at = None;
+        } else if status.leader.is_some()
             && let Some(seen_at) = self.leader_seen_at.replace(now)
             && now - seen_at >= ABSENCE_MIN
         {
