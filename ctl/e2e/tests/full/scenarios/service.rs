@@ -215,7 +215,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     show("systemd --user", power_failure(&site, inventory));
     let boot = || {
         let shown = site.ctl(inventory, &["status", "-o", "wide-json"]).json();
-        shown["hosts"][0]["facts"]["service"]["boot"].as_str().unwrap().to_owned()
+        shown["hosts"][0]["facts"]["supervisor"]["boot"].as_str().unwrap().to_owned()
     };
     assert_eq!(boot(), "user");
 

@@ -211,7 +211,7 @@ impl MixedHosts {
         for host in shown["hosts"].as_array().unwrap() {
             let name = host["name"].as_str().unwrap();
             let kind = self.kind(name);
-            assert_eq!(host["facts"]["service"]["boot"], kind.boot(), "{host}");
+            assert_eq!(host["facts"]["supervisor"]["boot"], kind.boot(), "{host}");
             let account = if kind.0 == Login::Plain { "ops\n" } else { "paxos\n" };
             assert_eq!(self.on(name, "stat -c %U /proc/$(pidof paxos-node)"), account, "{name}");
         }
