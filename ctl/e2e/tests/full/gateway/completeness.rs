@@ -52,9 +52,10 @@ fn assert_all_are_complete(operator: &mut Client) {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_command_for_all_nodes_is_complete_or_says_what_is_missing() {
     let mut cluster = start(3, |_| {}).await;
-    let (leader, gateway) = gateway_at_leader(&mut cluster, "").await;
-    let follower = leader % 3 + 1;
+    let follower = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap() % 3 + 1;
+    // Connect first, so that the follower's first heartbeat tells the gateway about this client.
     let mut direct = connect_directly(&mut cluster, follower);
+    let (_, gateway) = gateway_at_leader(&mut cluster, "").await;
     let mut operator = gateway.connect();
     operator.call("CLIENT SETNAME operator", "+OK");
 

@@ -114,8 +114,8 @@ impl Nodes {
                 reached.push(id);
             } else {
                 // The node may be skipped once its peers report that they have lost it.
-                let may_skip =
-                    scope == Scope::Clients || node.exchange.occupancy == Occupancy::Exited;
+                let may_skip = scope == Scope::Clients
+                    || matches!(node.exchange.occupancy, Occupancy::Empty | Occupancy::Exited);
                 let ticks_max = if may_skip { self.hold_ticks } else { RETURN_TICKS };
                 let is_lasting = node.lost_ticks > ticks_max;
                 let condition = node.condition.to_string();
@@ -147,9 +147,10 @@ impl Nodes {
             Occupancy::Exited if is_recent => !is_connected,
             _ if scope == Scope::Processes => false,
             Occupancy::Unreported => false,
-            Occupancy::Empty if is_recent && (node.condition.is_responding() || !is_connected) => {
-                true
-            }
+            Occupancy::Empty if is_recent && node.condition.is_responding() => true,
+            // A client may have connected after the last heartbeat. A list need not wait for one so
+            // new, but a kill must not report it as closed.
+            Occupancy::Empty if is_recent && !is_connected && scope == Scope::Clients => true,
             // A virtual machine whose clocks stood still does not notice its absence.
             Occupancy::Occupied | Occupancy::Unknown if scope == Scope::ClientsThatMayReturn => {
                 false

@@ -108,6 +108,12 @@ fn connected_with_rosters(has_direct_clients: bool) -> (Harness, Socket) {
     (harness, client)
 }
 
+fn report_n3_as_absent(harness: &mut Harness) {
+    for status in harness.nodes.values_mut() {
+        status.roster = Some(Roster { absent: vec![3], ..Roster::default() });
+    }
+}
+
 /// Lets n1 and n2 reply with `reply`, and n1 to roll calls with `reports`, for up to `ticks`.
 /// Returns the client's reply, which is empty if it is still waiting.
 fn await_reply(
@@ -164,14 +170,25 @@ fn node_that_does_not_reply_is_named_in_the_error() {
 }
 
 #[test]
+fn kill_waits_for_a_node_that_may_have_got_a_client_after_its_last_heartbeat() {
+    let (mut harness, client) = connected_with_rosters(false);
+    harness.nodes.remove("n3");
+    let (command, reply) = KILL;
+    harness.send(client, command);
+    assert_eq!(await_reply(&mut harness, client, (&[], reply), HOLD_TICKS - 5), "");
+    report_n3_as_absent(&mut harness);
+    assert_eq!(await_reply(&mut harness, client, (&[], reply), 5), reply);
+}
+
+#[test]
 fn failed_node_is_skipped_if_it_had_no_clients_and_by_a_list_once_it_is_absent() {
     for (has_direct_clients, (command, reply), is_complete) in
-        [(false, LIST, true), (false, KILL, true), (true, LIST, true), (true, KILL, false)]
+        [(false, LIST, true), (true, LIST, true), (true, KILL, false)]
     {
         let (mut harness, client) = connected_with_rosters(has_direct_clients);
         harness.nodes.remove("n3");
-        for status in harness.nodes.values_mut().filter(|_| has_direct_clients) {
-            status.roster = Some(Roster { absent: vec![3], ..Roster::default() });
+        if has_direct_clients {
+            report_n3_as_absent(&mut harness);
         }
         harness.send(client, command);
         let merged = await_reply(&mut harness, client, (&[], reply), HOLD_TICKS);
@@ -188,6 +205,7 @@ fn command_waits_for_another_gateway_that_is_rerouting_clients() {
     for (command, reply) in [LIST, KILL] {
         let (mut harness, client) = connected_with_rosters(false);
         harness.nodes.remove("n3");
+        report_n3_as_absent(&mut harness);
         harness.send(client, command);
         assert_eq!(await_reply(&mut harness, client, (&reports, reply), HOLD_TICKS / 2), "");
         assert_eq!(await_reply(&mut harness, client, (&[], reply), 3), reply);
@@ -219,6 +237,7 @@ fn kill_by_id_is_not_repeated_after_a_reroute() {
 fn kill_by_address_is_repeated_after_the_clients_of_a_frozen_node_are_rerouted() {
     let (mut harness, client) = connected_with_rosters(false);
     harness.nodes.remove("n3");
+    report_n3_as_absent(&mut harness);
     harness.send(client, "CLIENT KILL ADDR a:1");
     // Each reply counts one client: n2 gets the command twice, and n1 once.
     assert_eq!(await_reply(&mut harness, client, (&[], ":1\r\n"), HOLD_TICKS), ":3\r\n");
