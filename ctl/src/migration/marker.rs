@@ -119,7 +119,7 @@ impl Marker {
     }
 
     /// Writes the marker key, which flags the migration as unfinished. `kept` holds the target's
-    /// keys that the migration leaves alone. Returns false if the Redis user lacks permission.
+    /// keys that the migration leaves alone. Returns false if the user has no permission.
     pub(crate) async fn write(
         &mut self,
         target: &mut Server<'_>,
