@@ -27,6 +27,8 @@ pub(crate) struct Index {
     /// [`Reader::take_corrupt_segments`](crate::Reader::take_corrupt_segments) has not returned
     /// yet.
     pub(crate) unreported: Vec<u64>,
+    /// See [`Reader::release_below`](crate::Reader::release_below).
+    pub(crate) released_below: u64,
 }
 
 struct SegmentIndex {

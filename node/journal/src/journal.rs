@@ -30,7 +30,7 @@ pub struct Group<'a> {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Total size of all segments and spare files.
+    /// Total size of all segments and spare files, except the trimmed segments that are kept.
     pub bytes: u64,
     pub segments: u64,
     /// Number of spare files that are ready to become segments, including the reserve.
@@ -59,6 +59,8 @@ pub struct Journal {
     condition: Condition,
     /// Trimmed segments whose files have not been recycled yet.
     trimmed: VecDeque<Segment>,
+    /// Trimmed segments that stay until [`Reader::release_below`], oldest first.
+    kept: VecDeque<Segment>,
     reader: Reader,
     /// Records to add to the index at the next fsync, as (record group's byte range, label).
     unindexed: Vec<(Range<u64>, u64)>,
@@ -141,8 +143,13 @@ impl Journal {
         let file = scan.repair(&*disk)?;
         let reader = Reader::new(Arc::clone(&disk), scan.index);
         let mut pool = Pool::open(disk, options)?;
+        let mut kept = VecDeque::new();
         for number in scan.leftovers {
-            pool.recycle(&file_name(SEGMENT, number))?;
+            if options.keeps_trimmed {
+                kept.push_back(Segment::unreadable(number));
+            } else {
+                pool.recycle(&file_name(SEGMENT, number))?;
+            }
         }
         let mut closed = VecDeque::from(scan.segments);
         let newest = closed.pop_back().expect("a journal has at least one segment");
@@ -154,6 +161,7 @@ impl Journal {
             active,
             condition: Condition::Intact,
             trimmed: VecDeque::new(),
+            kept,
             reader,
             unindexed: Vec::new(),
             is_in_reserve: false,
@@ -220,7 +228,7 @@ impl Journal {
         self.run_unless_poisoned(|journal| journal.trim_below(below_label))
     }
 
-    /// Performs one step of background maintenance: recycles a trimmed file, creates a missing
+    /// Performs one step of background maintenance: recycles a few trimmed files, creates a missing
     /// spare file, or writes up to `budget_bytes` of zeroes to a new one. Call this when the node
     /// is idle. Returns false if there was nothing to do.
     pub fn prepare(&mut self, budget_bytes: u64) -> Result<bool> {
@@ -229,7 +237,7 @@ impl Journal {
                 return Ok(false);
             }
             journal.fill_holes()?;
-            let has_recycled = journal.recycle(1)?;
+            let has_recycled = journal.recycle(RECYCLE_BATCH_MAX)?;
             let pool = &mut journal.pool;
             Ok(has_recycled
                 || ignore_disk_full(pool.add_missing_spare())?
@@ -425,7 +433,14 @@ impl Journal {
         self.active.add_control_record(Kind::Trim, &first.to_le_bytes());
         self.sync_active()?;
         self.reader.index().trim(first);
-        self.trimmed.extend(self.closed.drain(..count));
+        let newest_corrupt = self.reader.index().newest_corrupt;
+        for segment in self.closed.drain(..count) {
+            if self.pool.options.keeps_trimmed && segment.header.number > newest_corrupt {
+                self.kept.push_back(segment);
+            } else {
+                self.trimmed.push_back(segment);
+            }
+        }
         // The journal will roughly double in size before the next trim, so let the pool keep one
         // spare file per remaining segment.
         self.pool.expect_segments(self.closed.len());
@@ -436,6 +451,9 @@ impl Journal {
     /// Recycles the files of up to `count` trimmed segments. If there are none, removes one surplus
     /// spare file instead. Returns false if there was nothing to do.
     fn recycle(&mut self, count: usize) -> Result<bool> {
+        let released_below = self.reader.index().released_below;
+        let released = self.kept.partition_point(|kept| kept.header.number < released_below);
+        self.trimmed.extend(self.kept.drain(..released));
         if self.trimmed.is_empty() {
             return self.pool.remove_surplus();
         }

@@ -14,7 +14,8 @@
 //! When a group does not fit in the active segment, a spare file becomes the next segment. Each
 //! segment starts with a *checkpoint*: the caller's state that must survive the deletion of older
 //! records. Each record has a numeric *label*. [`Journal::trim`] removes the oldest segments whose
-//! labels are all below a given limit, and recycles their files as spares.
+//! labels are all below a given limit, and recycles their files as spares. With
+//! [`Options::keeps_trimmed`], the files first stay where they are, as history for [`read_from`].
 //!
 //! The journal guarantees the following:
 //! * Opening it replays, in order, every group that a successful `sync` covered. If that is
@@ -47,6 +48,7 @@
 #![forbid(unsafe_code)]
 
 mod active;
+mod cursor;
 mod disk;
 mod error;
 mod frame;
@@ -61,6 +63,7 @@ mod rule;
 mod segment;
 mod segment_reader;
 
+pub use cursor::{Cursor, read_checkpoint, read_from};
 pub use disk::{Disk, DiskFile, FileStat, RealDisk, is_full};
 pub use error::{Error, ignore_disk_full, is_unreadable};
 pub use frame::Entry;
@@ -68,6 +71,6 @@ pub use journal::{Group, Headroom, Journal, Stats};
 pub use owner::Owner;
 pub use pool::Options;
 pub use reader::Reader;
-pub use replay::{Rejection, ReplaySummary, Replayer, Visit, read, salvage};
+pub use replay::{Rejection, ReplaySummary, Replayer, Visit, read, salvage, segment_numbers};
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};

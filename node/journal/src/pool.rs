@@ -45,6 +45,10 @@ pub struct Options {
     /// Disk space that the journal leaves free so that the process can still write its log
     /// messages.
     pub keep_free_bytes: u64,
+    /// Whether trimmed segments stay on disk until [`Reader::release_below`].
+    ///
+    /// [`Reader::release_below`]: crate::Reader::release_below
+    pub keeps_trimmed: bool,
 }
 
 impl Default for Options {
@@ -54,6 +58,7 @@ impl Default for Options {
             reserve_bytes: 64 << 20,
             group_bytes_max: GROUP_BYTES_MAX,
             keep_free_bytes: 16 << 20,
+            keeps_trimmed: false,
         }
     }
 }

@@ -39,6 +39,17 @@ impl Reader {
         self.index().unreported.drain(..).map(|number| file_name(SEGMENT, number)).collect()
     }
 
+    /// Returns the number of the oldest segment that has not been trimmed.
+    pub fn first_segment(&self) -> u64 {
+        self.index().synced_ends.keys().next().copied().unwrap_or(0)
+    }
+
+    /// Lets the journal recycle the trimmed segments below `number`, which it has kept because of
+    /// [`Options::keeps_trimmed`](crate::Options::keeps_trimmed).
+    pub fn release_below(&self, number: u64) {
+        self.index().released_below = number;
+    }
+
     /// Returns false if the journal's directory was removed, moved or replaced.
     pub fn is_in_place(&self) -> bool {
         self.disk.is_in_place()

@@ -92,8 +92,8 @@ pub(crate) struct Scan {
     /// All segments, oldest first. New records are appended to the last one.
     pub(crate) segments: Vec<Segment>,
     pub(crate) tail: Tail,
-    /// Numbers of the segments that were trimmed, but whose files still exist because a crash
-    /// interrupted their removal.
+    /// Numbers of the segments that were trimmed, but whose files still exist: they were kept, or a
+    /// crash interrupted their removal.
     pub(crate) leftovers: Vec<u64>,
     pub(crate) index: Index,
     pub(crate) summary: ReplaySummary,
@@ -124,7 +124,11 @@ pub fn read(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<ReplaySummary> {
 /// start from the result, because newer records may be missing. `paxosctl recover` uses this after
 /// a majority of the disks has been lost.
 pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> {
-    for number in segment_numbers(disk)? {
+    let numbers = segment_numbers(disk)?;
+    // Skip the trimmed segments that were kept, which may be many times the size of the journal.
+    let newest = numbers.iter().rev().find_map(|number| SegmentReader::open(disk, *number).ok());
+    let first = newest.map_or(0, |newest| newest.header.first);
+    for number in numbers.into_iter().filter(|number| *number >= first) {
         // Skip the segment: its records' checksums cannot be verified without its header.
         let Ok(mut reader) = SegmentReader::open(disk, number) else { continue };
         let mut from = SEGMENT_HEADER_BYTES;
@@ -193,7 +197,7 @@ pub(crate) fn verify(
 }
 
 /// Returns the numbers of all segments on the disk, in ascending order.
-fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>> {
+pub fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>> {
     let names = disk.list().map_err(disk.error("list", ""))?;
     let mut numbers: Vec<u64> =
         names.iter().filter_map(|name| file_number(SEGMENT, name)).collect();
@@ -424,4 +428,4 @@ impl Tail {
     }
 }
 
-const MALFORMED: &str = "malformed records in a group with a correct checksum";
+pub(crate) const MALFORMED: &str = "malformed records in a group with a correct checksum";

@@ -50,8 +50,8 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Returns a placeholder for a segment that replay skipped as corrupt or missing, so that it is
-    /// later trimmed like any other segment.
+    /// Returns a placeholder for a segment that replay skipped as trimmed, corrupt or missing, so
+    /// that it is later recycled like any other segment.
     pub(crate) fn unreadable(number: u64) -> Segment {
         let header = SegmentHeader {
             number,

@@ -32,6 +32,7 @@ const OPTIONS: Options = Options {
     reserve_bytes: 1 << 20,
     group_bytes_max: 1 << 20,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 /// Test timeout, far longer than any successful run.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -98,7 +99,7 @@ impl SingleNode {
         let files: Arc<dyn Disk> = Arc::new(files.clone());
         let (snapshots, worker) =
             Snapshots::new(Arc::clone(&files), every_bytes, Vec::new(), metrics);
-        worker.start_thread(files, Arc::clone(&synced)).expect("a thread");
+        worker.start_thread(files, None, Arc::clone(&synced)).expect("a thread");
         let connection_settings = ConnectionSettings {
             peer_disks: Vec::new(),
             listen: address,

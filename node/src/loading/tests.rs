@@ -32,6 +32,7 @@ const OPTIONS: Options = Options {
     reserve_bytes: 16 << 10,
     group_bytes_max: 64 << 10,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 
 fn now() -> Now {

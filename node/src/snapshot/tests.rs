@@ -400,8 +400,13 @@ fn run_iteration(engine: &mut Engine, appender: &mut Appender) {
 #[test]
 fn trim_is_recorded_before_journal_entries_are_deleted() {
     let segment_bytes = 16 << 10;
-    let options =
-        Options { segment_bytes, reserve_bytes: 0, group_bytes_max: 1 << 20, keep_free_bytes: 0 };
+    let options = Options {
+        segment_bytes,
+        reserve_bytes: 0,
+        group_bytes_max: 1 << 20,
+        keep_free_bytes: 0,
+        keeps_trimmed: false,
+    };
     let mut trims = 0;
     let mut changes = 0;
     loop {

@@ -76,6 +76,7 @@ const OPTIONS: Options = Options {
     reserve_bytes: 16 << 10,
     group_bytes_max: 64 << 10,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 
 /// A record that fills a third of a segment. It is mostly zeros, which the golden files omit.

@@ -29,6 +29,7 @@ pub const OPTIONS: Options = Options {
     reserve_bytes: 16 << 10,
     group_bytes_max: 64 << 10,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 
 pub fn members() -> Configuration {

@@ -4,6 +4,7 @@
 mod corruption;
 mod crashes;
 mod full;
+mod kept;
 mod model;
 #[cfg(debug_assertions)]
 mod mutants;

@@ -10,6 +10,7 @@ const OPTIONS: Options = Options {
     reserve_bytes: 64 * 1024,
     group_bytes_max: 1 << 20,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 
 /// The opened journal, its replayed records, and the newest checkpoint.

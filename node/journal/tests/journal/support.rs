@@ -10,6 +10,7 @@ pub(crate) const SMALL: Options = Options {
     reserve_bytes: 16 * 1024,
     group_bytes_max: 64 * 1024,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 
 pub(crate) fn shared(disk: &FaultyDisk) -> Arc<dyn Disk> {

@@ -12,6 +12,7 @@ const OPTIONS: Options = Options {
     reserve_bytes: 16 << 10,
     group_bytes_max: 64 << 10,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 
 /// PITFALLS 2: the next fsync fails, with or without losing the data in the page cache. The sync

@@ -21,6 +21,7 @@ const OPTIONS: Options = Options {
     reserve_bytes: 0,
     group_bytes_max: 64 << 10,
     keep_free_bytes: 0,
+    keeps_trimmed: false,
 };
 const TICK_US: u64 = 5_000;
 
