@@ -3,6 +3,7 @@
 //! Records are modified only through this file. Each change also updates the deadline (expiration
 //! time) index and the `WATCH` table, and can be undone (`undo.rs`).
 
+mod audit;
 mod collection;
 mod database;
 mod deadlines;
@@ -25,6 +26,8 @@ mod unexpired;
 pub use resp::{HASH_SLOTS, hash_slot};
 use rules::rule;
 
+use self::audit::Audit;
+pub use self::audit::{AuditedChanges, KeyEffect};
 pub(crate) use self::collection::Collection;
 pub(crate) use self::database::Database;
 pub(crate) use self::editor::Editor;
@@ -66,6 +69,8 @@ pub(crate) struct Keyspace {
     pub(crate) key_versions: KeyVersions,
     undo: Undo,
     pub(crate) effects: Effects,
+    /// `None` on a running node.
+    pub(crate) audit: Option<Audit>,
     /// The number of changes to records and elements since this store was created or loaded.
     pub(crate) change_count: u64,
     /// Memory used by overwritten or deleted values that may still be allocated because a copy of
@@ -168,7 +173,7 @@ impl Keyspace {
     pub(crate) fn remove(&mut self, db: u8, key: &[u8]) -> bool {
         let position = self.secret.position_of_key(key);
         let Some(old) = self.database_mut(db).remove(position, key) else { return false };
-        self.record_change(db, position, Change::Replaced(old));
+        self.record_change(db, position, Change::Removed(old));
         true
     }
 

@@ -33,7 +33,8 @@ mod tests;
 pub use budget::{Limit, STEP_BYTES};
 pub use commands::check_rules;
 pub use keyspace::{
-    DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
+    AuditedChanges, DATABASES, HASH_SLOTS, KeyEffect, KeyId, KeyList, Publication, Recording,
+    Topic, hash_slot,
 };
 pub use lua::{Cancel, IMAGES_BYTES_MAX};
 pub use permissions::Categories;

@@ -53,8 +53,8 @@ use self::events::Events;
 use self::long_writes::LongWrites;
 use self::sessions::Sessions;
 use crate::keyspace::{
-    DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace, Publication, Recording,
-    Secret, USERS,
+    AuditedChanges, DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace,
+    Publication, Recording, Secret, USERS,
 };
 use crate::resp::Command;
 
@@ -236,6 +236,12 @@ impl Store {
     pub fn take_changed_keys(&mut self) -> Option<KeyList> {
         let effects = &mut self.keyspace.effects;
         (effects.recording != Recording::Nothing).then(|| std::mem::take(&mut effects.changed))
+    }
+
+    /// For a replay of the history: returns what happened to the keys since the last call. The
+    /// first call starts the recording.
+    pub fn take_audit(&mut self) -> AuditedChanges<'_> {
+        self.keyspace.take_audit(self.time_ms, self.wall_offset_ms)
     }
 
     /// Whether a key was modified after log slot `slot`. May return a false positive, because

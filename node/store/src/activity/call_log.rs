@@ -138,6 +138,12 @@ impl CallLog {
         self.calls.borrow().took_us
     }
 
+    /// Returns the names of the commands that the request executed, including those in its
+    /// transaction or script.
+    pub fn command_names(&self) -> Vec<&'static str> {
+        self.calls.borrow().totals.iter().map(|(name, _)| *name).collect()
+    }
+
     pub(crate) fn note_flush(&self, db: u8) {
         self.calls.borrow_mut().flushed_databases |= 1 << db;
     }

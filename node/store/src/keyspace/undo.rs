@@ -30,8 +30,8 @@ pub(super) struct KeyName {
 pub(super) enum Change {
     /// This key was created.
     Inserted(Box<[u8]>),
-    /// This record was replaced or removed.
     Replaced(Record),
+    Removed(Record),
     /// The deadline of `key` was changed. `old` is its previous deadline.
     Expires {
         key: Box<[u8]>,
@@ -68,14 +68,14 @@ pub(super) enum Change {
 
 impl Change {
     /// Returns `None` if the change does not apply to a single key.
-    fn key(&self) -> Option<&[u8]> {
+    pub(super) fn key(&self) -> Option<&[u8]> {
         match self {
             Change::Inserted(key)
             | Change::Expires { key, .. }
             | Change::Written { key, .. }
             | Change::Renamed { key, .. }
             | Change::Elements { key, .. } => Some(key),
-            Change::Replaced(old) => Some(old.key()),
+            Change::Replaced(old) | Change::Removed(old) => Some(old.key()),
             Change::Cleared(_)
             | Change::Swapped { .. }
             | Change::Published(_)
@@ -88,7 +88,7 @@ impl Change {
     fn memory_bytes(&self) -> usize {
         let kept_bytes = match self {
             Change::Inserted(key) | Change::Expires { key, .. } => key.len(),
-            Change::Replaced(old) => old.memory_bytes(),
+            Change::Replaced(old) | Change::Removed(old) => old.memory_bytes(),
             Change::Written { key, bytes, .. } => key.len() + bytes.len(),
             Change::Elements { key, old_elements } => {
                 key.len() + old_elements.iter().map(OldElement::memory_bytes).sum::<usize>()
@@ -121,6 +121,9 @@ impl Keyspace {
     /// recorded. Must be called after each change.
     pub(super) fn record_change(&mut self, db: u8, position: Position, change: Change) {
         if !self.is_recording_changes() {
+            if let Some(audit) = &mut self.audit {
+                audit.add_outside_request(db, &change);
+            }
             return self.finalize_change(db, position, change);
         }
         self.undo.old_bytes += change.memory_bytes();
@@ -154,6 +157,9 @@ impl Keyspace {
     /// Commits the recorded changes, and stops recording.
     pub(crate) fn commit_changes(&mut self) {
         let mut changes = std::mem::take(&mut self.undo).changes;
+        if let Some(audit) = &mut self.audit {
+            audit.add_request(&changes);
+        }
         for (db, position, change) in changes.drain(..) {
             self.finalize_change(db, position, change);
         }
@@ -175,7 +181,7 @@ impl Keyspace {
         let database = self.database_mut(db);
         match change {
             Change::Inserted(key) => drop(database.remove(position, &key)),
-            Change::Replaced(old) => drop(database.put(position, old)),
+            Change::Replaced(old) | Change::Removed(old) => drop(database.put(position, old)),
             Change::Expires { key, old } => _ = self.set_expires_at(db, position, &key, old),
             Change::Written { key, length, offset, bytes, form } => {
                 database
@@ -228,7 +234,7 @@ impl Keyspace {
             }
         }
         match change {
-            Change::Replaced(old) => {
+            Change::Replaced(old) | Change::Removed(old) => {
                 if old.may_be_shared() {
                     self.retained_by_copies_bytes += old.memory_bytes() as u64;
                 }

@@ -80,7 +80,7 @@ fn find_needed(changes: &[(u8, Position, Change)]) -> Vec<bool> {
         let nothing_restored = RestoredState { first: index, is_entire_record: false };
         let name = (*db, change.key().unwrap_or_default());
         match change {
-            Change::Inserted(_) | Change::Replaced(_) => {
+            Change::Inserted(_) | Change::Replaced(_) | Change::Removed(_) => {
                 let restored = keys.entry(name).or_insert(nothing_restored);
                 needed_flags.push(!restored.is_entire_record);
                 restored.is_entire_record = true;
