@@ -14,6 +14,11 @@ pub const LEASE_MS_MAX: u64 = 10_000;
 pub(crate) const LEASE_MS: RangeInclusive<i128> = 10..=LEASE_MS_MAX as i128;
 pub(crate) const DRIFT_PERCENT: RangeInclusive<i128> = 1..=50;
 pub const STEPS_MAX_DEFAULT: u64 = 400_000_000;
+const HISTORY_HOURS_DEFAULT: u64 = 24;
+
+fn is_default_history(hours: &u64) -> bool {
+    *hours == HISTORY_HOURS_DEFAULT
+}
 
 settings!(Behaviour {
     election: Election = Election::Ballot, word();
@@ -55,6 +60,10 @@ settings!(Behaviour {
     /// A node takes a snapshot when its journal has grown by this much since the last snapshot.
     snapshot_every_bytes: u64 = 256 << 20, integer(1 << 20..=1 << 40);
     segment_bytes: u64 = 64 << 20, integer(64 << 10..=1 << 30);
+    /// How far back `paxosctl history` should reach. Omitted from `node.toml` while it has its
+    /// default, so that the previous release can use the file.
+    #[serde(skip_serializing_if = "is_default_history")]
+    history_hours: u64 = HISTORY_HOURS_DEFAULT, integer(0..=24 * 366);
     /// True if tests may inject faults into this node through its admin socket.
     chaos: bool = false, boolean();
 });

@@ -124,6 +124,9 @@ pub struct ClusterStatus {
     pub insecure: Vec<String>,
     /// `None` if none of the nodes whose status was read has scheduled backups.
     pub backup: Option<Backups>,
+    /// How far back the longest history of any member reaches.
+    #[serde(default)]
+    pub history_ms: Option<u64>,
     pub rows: Vec<Row>,
     #[serde(rename = "companions", skip_serializing_if = "Services::is_empty", skip_deserializing)]
     pub services: Services,
@@ -272,6 +275,7 @@ pub fn evaluate(observations: &Observations, expectations: &Expectations) -> Clu
         partial: view.statuses.len() < total,
         insecure: insecure.into_iter().cloned().collect(),
         backup: Backups::from_statuses(&view.statuses),
+        history_ms: view.members().filter_map(NodeStatus::history_ms).max(),
         rows,
         services,
         problems,

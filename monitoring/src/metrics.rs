@@ -212,6 +212,11 @@ table! {
     JOURNAL_WRITTEN_BYTES = counter("paxos_journal_written_bytes_total",
         "Bytes appended to the journal.");
     JOURNAL_BYTES = gauge("paxos_journal_bytes", "Disk space used by the journal's segments, in bytes.");
+    HISTORY_SECONDS = gauge("paxos_history_seconds",
+        "How far back this node's history reaches without a gap.");
+    HISTORY_BYTES = gauge("paxos_history_bytes",
+        "Disk space used by the files that the node keeps only as history, in bytes. The node frees \
+         it when the disk runs low.");
     DATA_DISK_FREE = gauge("paxos_data_disk_free_bytes",
         "Free space on the file system that holds the node's data.");
     DATA_DISK_SIZE = gauge("paxos_data_disk_size_bytes",

@@ -9,7 +9,7 @@
 mod command;
 mod rotation;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 use std::thread::sleep;
@@ -29,7 +29,7 @@ use serde::de::DeserializeOwned;
 
 use crate::consensus_thread::admin;
 use crate::disk::{self, SNAPSHOT_DIR};
-use crate::os::clock;
+use crate::os::{clock, threads};
 use crate::snapshot::backup::{self, Coverage};
 use crate::status::backup_files::JobFiles;
 
@@ -42,7 +42,6 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(120);
 /// request.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-const NICENESS: i32 = 5;
 
 struct Job<'a> {
     config: &'a NodeConfig,
@@ -76,10 +75,7 @@ fn prepare_process() -> Result<()> {
         bail!("the backup job must not run as root: it is started by the host agent");
     }
     rustix::process::setpgid(None, None).context("cannot create a process group")?;
-    // The job shares the node's memory limit, so the OOM killer must pick the job first. A
-    // container may forbid these changes.
-    let _ = fs::write("/proc/self/oom_score_adj", "1000");
-    let _ = rustix::process::nice(NICENESS);
+    threads::yield_to_node();
     let _ = rustix::thread::set_name(c"paxos-backup");
     // Only the host agent holds the other end of stdin, so EOF means that the agent is gone.
     std::thread::spawn(|| {

@@ -89,6 +89,7 @@ pub struct ConsensusThread {
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
     pub clock_sync: ClockSync,
+    pub history: Arc<crate::snapshot::history::Shared>,
     pub stats: ClusterStats,
     faults: Faults,
 }
@@ -128,6 +129,7 @@ impl ConsensusThread {
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
             clock_sync: ClockSync::default(),
+            history: Arc::default(),
             stats: ClusterStats::default(),
             faults: Faults::new(),
             consensus,
@@ -227,6 +229,7 @@ impl ConsensusThread {
         let (stale, connections) = (self.connections.take_stale_peers(), &self.connections);
         self.snapshots.note_peers(&self.consensus, stale, |peer| connections.is_connected(peer));
         self.snapshots.tick(now, &mut self.consensus, &self.connections, journal_bytes);
+        self.history.set_wanted_free_bytes(self.snapshots.wanted_free_bytes(&self.consensus));
         if now.mono_us >= self.tracker.next_publish_us {
             self.publish(now);
         }

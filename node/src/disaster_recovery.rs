@@ -314,9 +314,9 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     let journal = open_journal(config)?;
     let (loaded, unreadable) = load_snapshot(config, path)?;
     let stamp = |value: &Value| match value {
-        Value::Batch { payload, .. } => LogEntry::read(payload)
-            .ok()
-            .map(|entry| entry.head.stamp_ms.saturating_add_signed(entry.head.wall_offset_ms)),
+        Value::Batch { payload, .. } => {
+            LogEntry::read(payload).ok().map(|entry| entry.head.wall_time_ms())
+        }
         _ => None,
     };
     // To save memory, this log collects only the slots in which a configuration was accepted.

@@ -18,6 +18,7 @@ pub mod mailboxes;
 // Node startup, and reading the files of a stopped node.
 pub mod diagnosis;
 pub mod disaster_recovery;
+pub mod history;
 pub mod loading;
 pub mod scrub;
 pub mod settings;

@@ -1,6 +1,6 @@
 //! `paxos-node`: one member of the cluster. See `paxos-node --help`.
 
-use std::io::Write;
+use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -11,11 +11,13 @@ use api::admin::Request;
 use api::crash::Position;
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
+use journal::Cursor;
 use node::consensus::replay_check::ReplayMismatch;
 use node::consensus_thread::admin::{self, Rejection};
 use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::lockout::LockoutError::{Diverged, Removed};
 use node::disk::{DataDirError, MEMBERS_COPY, lockout, skipped};
+use node::history::{self, History};
 use node::snapshot::{backup, users};
 use node::{diagnosis, disaster_recovery, skipping, startup};
 use paxos::Slot;
@@ -78,6 +80,15 @@ enum Action {
     /// commands of `paxosctl`.
     #[command(subcommand)]
     Backup(BackupAction),
+    /// Read old snapshots and log entries. Used by the `history` and `backup` commands of
+    /// `paxosctl`.
+    History {
+        /// Read the Nth newest `replaced-TIME` directory instead of the node's own data.
+        #[arg(long, value_name = "N")]
+        replaced: Option<usize>,
+        #[command(subcommand)]
+        action: HistoryAction,
+    },
     /// Print, as JSON, which request crashes the node on every startup and which slots it has
     /// applied.
     Crashes,
@@ -130,6 +141,26 @@ enum BackupAction {
     },
 }
 
+#[derive(Subcommand)]
+enum HistoryAction {
+    /// Print, as JSON, the slots from which a replay can start.
+    Index,
+    /// Write the state before SLOT to stdout, in the same format as `backup send`.
+    Base { slot: u64 },
+    /// Write some chosen entries from SLOT onward to stdout, in the same format as `backup send`.
+    Log {
+        slot: u64,
+        /// The cursor from the previous call.
+        #[arg(num_args = 2, value_names = ["SEGMENT", "OFFSET"])]
+        cursor: Vec<u64>,
+    },
+    /// Replay a state and the entries after it from stdin. Needs no settings file.
+    Replay {
+        /// What to print, as JSON.
+        query: String,
+    },
+}
+
 /// Exit code if the node rejected the admin request and would also reject a retry. Other failures
 /// may be transient.
 const EXIT_REJECTED: u8 = 3;
@@ -144,6 +175,7 @@ const EXIT_SETTINGS: u8 = 78;
 /// Timeout for the reply to an admin request.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
+const PIPE_BYTES: usize = 64 << 10;
 
 fn main() -> ExitCode {
     run(Cli::parse()).unwrap_or_else(|error| {
@@ -216,6 +248,13 @@ fn run(cli: Cli) -> Result<ExitCode> {
     {
         return Ok(ExitCode::SUCCESS);
     }
+    if let Some(Action::History { action: HistoryAction::Replay { query }, .. }) = &cli.verb {
+        node::os::threads::yield_to_node();
+        let mut input = BufReader::with_capacity(PIPE_BYTES, std::io::stdin().lock());
+        let mut out = BufWriter::with_capacity(PIPE_BYTES, std::io::stdout().lock());
+        history::replay::run(serde_json::from_str(query)?, &mut input, &mut out)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let path = cli.config.context("no settings file given: pass --config PATH")?;
     let config = NodeConfig::load(&path).context("cannot load this node's settings");
     if config.is_err()
@@ -269,6 +308,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
         Some(Action::Skip { position }) => skipping::skip(&config, position)?,
         Some(Action::Backup(verb)) => run_backup(verb, &config, &path)?,
+        Some(Action::History { replaced, action }) => send_history(action, replaced, &config)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -347,6 +387,23 @@ fn run_backup(verb: BackupAction, config: &NodeConfig, path: &Path) -> Result<()
         }
     };
     Ok(writeln!(out, "{json}")?)
+}
+
+fn send_history(action: HistoryAction, replaced: Option<usize>, config: &NodeConfig) -> Result<()> {
+    node::os::threads::yield_to_node();
+    let history = History::open(config, replaced)?;
+    let mut out = std::io::stdout().lock();
+    match action {
+        HistoryAction::Index => {
+            Ok(writeln!(out, "{}", serde_json::to_string(&history.index(config)?)?)?)
+        }
+        HistoryAction::Base { slot } => history.send_base(Slot(slot), &mut out),
+        HistoryAction::Log { slot, cursor } => {
+            let cursor = cursor.first_chunk().map(|&[segment, offset]| Cursor { segment, offset });
+            history.send_log(Slot(slot), cursor, &mut out)
+        }
+        HistoryAction::Replay { .. } => unreachable!("handled before the settings are read"),
+    }
 }
 
 fn run_in_runtime(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {

@@ -7,6 +7,6 @@ pub(crate) mod descriptors;
 pub(crate) mod held_dir;
 pub mod memory;
 pub(crate) mod sockets;
-pub(crate) mod threads;
+pub mod threads;
 pub mod tick_timer;
 pub(crate) mod watchdog;

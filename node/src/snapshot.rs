@@ -14,6 +14,7 @@
 pub mod backup;
 mod durable;
 mod file;
+pub mod history;
 mod lagging;
 mod last_copy;
 mod log_share;
@@ -48,8 +49,8 @@ use store::StoreStats;
 
 pub(crate) use self::file::set_aside_foreign;
 pub use self::file::{
-    Found, SnapshotError, load_newest, newest_slot_on_disk, set_aside_after,
-    store_versions_on_disk, verify_checksums,
+    Found, SnapshotError, load_newest, newest_slot_on_disk, read_stream, set_aside_after,
+    store_versions_on_disk, verify_checksums, write_stream,
 };
 pub use self::last_copy::{Outcome as LastCopyOutcome, Task as LastCopyTask};
 pub use self::worker::{Done, Files, NewSnapshot, SnapshotTask, WorkerQueues};
@@ -475,6 +476,12 @@ impl Snapshots {
             newest_file: self.kept.last_key_value().map_or(0, |(_, newest)| newest.bytes),
             all_files: self.kept.values().map(|file| file.bytes).sum(),
         }
+    }
+
+    /// Returns the disk space that the history must leave free, so that it causes no early snapshot.
+    pub(crate) fn wanted_free_bytes(&self, consensus: &Consensus) -> u64 {
+        let every_bytes = self.schedule.every_bytes;
+        self.sizes(consensus).wanted_free_bytes(every_bytes) + every_bytes
     }
 
     /// Starts a snapshot if one is due. A full disk also triggers one: the journal then barely

@@ -36,6 +36,7 @@ use crate::os::{clock, crash, descriptors, sockets, threads};
 use crate::peers::{self, ConnectionSettings, PeerConnections};
 use crate::scrub::Scrubber;
 use crate::settings::{configuration, is_open, settings, store_versions};
+use crate::snapshot::history::Keeper;
 use crate::snapshot::{self, Snapshots, backup};
 use crate::status::http::{self, latest_status::LatestStatus};
 use crate::status::metrics::Metrics;
@@ -73,7 +74,8 @@ pub fn format(config: &NodeConfig) -> Result<identity::Public> {
 
 fn journal_options(config: &NodeConfig) -> Options {
     let segment_bytes = config.behaviour.segment_bytes.next_multiple_of(4096);
-    Options { segment_bytes, reserve_bytes: segment_bytes, ..Options::default() }
+    let keeps_trimmed = config.behaviour.history_hours > 0;
+    Options { segment_bytes, reserve_bytes: segment_bytes, keeps_trimmed, ..Options::default() }
 }
 
 /// Fails if the journal directory is missing although the node has run before. Otherwise returns
@@ -160,7 +162,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
 
     let (send, loaded) = oneshot::channel();
     let work = {
-        let config = config.clone();
+        let (config, journal_disk) = (config.clone(), Arc::clone(&journal_disk));
         let (snapshots, metrics) = (Arc::clone(&snapshot_disk), Arc::clone(&metrics));
         move || {
             let start = load(&config, owner, process, initial, journal_disk, snapshots, &metrics);
@@ -197,12 +199,16 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let observe = move |took| syncs.observe_sync(took);
     let (log_reader, reads) = LogReader::new(log);
     reads.start_thread(Arc::clone(&wake))?;
+    let history_hours = config.behaviour.history_hours;
+    let keeper =
+        Keeper::new((journal_disk, journal.reader()), Arc::clone(&snapshot_disk), history_hours);
+    let history = keeper.shared();
     let log_writer = LogWriter::start(journal, Arc::clone(&wake), observe)?;
     log_writer.state.limit_unsynced(4 * config.behaviour.window_bytes);
     let every_bytes = config.behaviour.snapshot_every_bytes;
     let (snapshots, tasks) =
         Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
-    tasks.start_thread(Arc::clone(&snapshot_disk), Arc::clone(&wake))?;
+    tasks.start_thread(Arc::clone(&snapshot_disk), Some(keeper), Arc::clone(&wake))?;
     let mut snapshots = snapshots
         .with_uncovered_bytes(uncovered_bytes)
         .with_log_bytes_max(log_bytes_max)
@@ -265,7 +271,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         membership,
     );
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
-    thread.clock_sync = clock_sync;
+    (thread.clock_sync, thread.history) = (clock_sync, history);
     thread.stats = ClusterStats::new(stored_changes, changes_file);
     data_thread::start(data_setup, control_requests, listener)?;
     stop_on_signals(admin_requests)?;

@@ -87,6 +87,23 @@ pub fn sanitize_text(text: &str) -> String {
     text.chars().map(replace).collect()
 }
 
+/// Returns a key or a value as text. Escapes all bytes except printable ASCII, letters and digits,
+/// because the data is untrusted.
+pub fn printable(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c.is_alphanumeric() {
+                true => text.push(c),
+                false => text
+                    .extend(c.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii().map(char::from)),
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
+}
+
 /// Deserializes a host's response and passes every string through [`sanitize_text`]. Also truncates
 /// long strings and lists, so that a host cannot flood `paxosctl`'s output, which repeats some
 /// strings for every list item.

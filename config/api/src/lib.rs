@@ -5,6 +5,7 @@
 //! - [`status`]: a node's `/status` endpoint. [`users`]: the user list.
 //! - [`admin`]: admin socket requests and their encoding.
 //! - [`backup`]: reports about backups and disks. [`backup_job`]: the scheduled backup job.
+//! - [`history`]: the files that a host keeps of the past, and the replay that reads them.
 //! - [`crash`]: the report about a request that crashes a node.
 //! - [`start_error`]: why a node cannot start.
 //! - [`service`]: the settings and status of a gateway or monitor.
@@ -21,6 +22,7 @@ pub mod backup_job;
 pub mod crash;
 pub mod custom_files;
 pub mod format;
+pub mod history;
 pub mod last_copy;
 pub mod messages;
 pub mod receivers;

@@ -151,6 +151,9 @@ pub struct NodeStatus {
     pub rejected: Vec<RejectedPeer>,
     #[serde(with = "string")]
     pub journal_bytes: u64,
+    /// `None` until the node has examined its files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<crate::history::Reach>,
     #[serde(with = "string")]
     pub disk_free_bytes: u64,
     #[serde(with = "string")]
@@ -490,6 +493,11 @@ impl Serialize for NodeStatus {
 }
 
 impl NodeStatus {
+    /// How far back this node's history reaches.
+    pub fn history_ms(&self) -> Option<u64> {
+        Some(self.time_ms.saturating_sub(self.history?.since_ms?))
+    }
+
     /// An entry of [`NodeStatus::insecure`]: clients need no password.
     pub const OPEN_CLIENTS: &str = "clients=open";
     /// An entry of [`NodeStatus::insecure`]: peer traffic is not encrypted.

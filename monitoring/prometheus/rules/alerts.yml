@@ -503,7 +503,11 @@ groups:
     rules:
       - alert: PaxosDiskFullSoon
         # Ignore nodes with no samples from 30 minutes ago: a new node's disk usage grows quickly at first.
-        expr: predict_linear(paxos_data_disk_free_bytes[1h], 4 * 3600) < 0 and paxos_data_disk_free_bytes offset 30m
+        # The history counts as free space, because the node gives it back.
+        expr: >-
+          predict_linear(paxos_data_disk_free_bytes[1h], 4 * 3600)
+          + (predict_linear(paxos_history_bytes[1h], 4 * 3600) or 0 * paxos_data_disk_free_bytes) < 0
+          and paxos_data_disk_free_bytes offset 30m
         for: 10m
         labels: {severity: warning}
         annotations:

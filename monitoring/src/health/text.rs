@@ -5,7 +5,7 @@ use api::silence::Silence;
 use api::status::NodeStatus;
 
 use super::services::{self, ServiceState};
-use super::{Backups, ClusterStatus, Health, Leader, Row, State};
+use super::{ClusterStatus, Health, Leader, Row, State};
 use crate::sample::{Failure, ServiceSample};
 
 impl ClusterStatus {
@@ -100,7 +100,7 @@ impl ClusterStatus {
         ]
     }
 
-    /// Returns short items about the nodes, the leader, the data, the backups and the alerts.
+    /// Returns short items about the nodes, the leader, the data, the history, the backups and the alerts.
     pub fn facts(&self) -> Vec<String> {
         let mut facts = Vec::new();
         if self.verdict != Health::Unknown {
@@ -115,7 +115,11 @@ impl ClusterStatus {
                 limit => format!("data {} of {}", size(self.store_bytes), size(limit)),
             });
         }
-        facts.extend(self.backup.as_ref().map(Backups::summary));
+        facts.extend(self.history_ms.map(|ms| format!("history {}", duration(ms))));
+        facts.extend(match &self.backup {
+            Some(backups) => Some(backups.summary()),
+            None => (!self.partial).then(|| "no scheduled backup leaves the hosts".to_owned()),
+        });
         if let Some(alerts) = self.services.alerts() {
             // A monitor that is not ready may merely be unable to list its receivers.
             let is_ready =

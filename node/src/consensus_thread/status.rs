@@ -106,6 +106,7 @@ impl ConsensusThread {
             isolation,
             rejected: self.rejected_peers(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),
+            history: self.history.reach(),
             disk_free_bytes: disk_bytes(|disk| disk.f_bavail),
             disk_total_bytes: disk_bytes(|disk| disk.f_blocks),
             disk_free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),

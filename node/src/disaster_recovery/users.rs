@@ -91,7 +91,7 @@ impl Replay {
         if !self.order.enter(entry.head.ballot) {
             return;
         }
-        self.time_ms = entry.head.stamp_ms.saturating_add_signed(entry.head.wall_offset_ms);
+        self.time_ms = entry.head.wall_time_ms();
         for batch in entry.batches().filter(|batch| self.order.take(batch.name)) {
             for batched in batch.commands() {
                 if let LogCommand::Users(request) = LogCommand::decode(batched.command)

@@ -31,6 +31,13 @@ pub struct Head {
     pub limits: Limits,
 }
 
+impl Head {
+    /// The leader's wall time, in milliseconds since the Unix epoch.
+    pub fn wall_time_ms(&self) -> u64 {
+        self.stamp_ms.saturating_add_signed(self.wall_offset_ms)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub head: Head,

@@ -1,4 +1,4 @@
-//! Spawns the node's threads.
+//! Spawns the node's threads, and sets the priority of background work.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -35,4 +35,13 @@ pub(crate) fn start_low_priority(
         work();
     };
     start(name, low_priority_work).map(drop)
+}
+
+/// Makes this process give way to a node on the same machine: it gets less CPU time, and the OOM
+/// killer picks it first. Call this before starting any thread.
+pub fn yield_to_node() {
+    const NICENESS: i32 = 5;
+    // Ignore errors: a container may forbid these changes.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    let _ = rustix::process::nice(NICENESS);
 }

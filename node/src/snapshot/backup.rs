@@ -18,6 +18,7 @@ use paxos::{Configuration, NodeId, Record, Role, Slot};
 use ring::digest::{Context as Digest, SHA256};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
+use store::SnapshotHead;
 
 use super::Snapshots;
 use super::file::{self, Writer, name_of};
@@ -82,17 +83,22 @@ pub(crate) fn members(configuration: &Configuration) -> Vec<SurveyedMember> {
 
 fn read_backup_facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
     let (file, state) = file::read(disk, name, store::Loader::for_verification)?;
-    let (_, below, configuration, (head, _)) = file::open(disk, name)?;
-    Ok(BackupFacts {
-        cluster_uuid: hex::encode(configuration.cluster_uuid),
-        bytes: file.bytes,
-        below: below.0,
+    let (.., (head, _)) = file::open(disk, name)?;
+    Ok(BackupFacts { bytes: file.bytes, ..facts(&state, &head) })
+}
+
+/// Describes a backup of `state`, except for its size.
+pub(crate) fn facts(state: &RestoredState, head: &SnapshotHead) -> BackupFacts {
+    BackupFacts {
+        cluster_uuid: hex::encode(state.configuration.cluster_uuid),
+        bytes: 0,
+        below: state.below.0,
         keys: head.records,
         state_hash: format!("{:032x}", head.state_hash),
-        store_version: configuration.store_version,
+        store_version: state.configuration.store_version,
         time_ms: head.time_ms.saturating_add_signed(head.wall_offset_ms),
         users: state.store.users().iter().map(|user| user.name.clone()).collect(),
-    })
+    }
 }
 
 /// Opens and verifies a snapshot. Locks the file, because the running node may reuse it at any
@@ -356,7 +362,7 @@ mod tests {
         let reader = File::open(dir.path().join(name_of(Slot(1)))).expect("open");
         flock(&reader, FlockOperation::LockShared).expect("lock");
         for below in [Slot(1), Slot(2)] {
-            file::recycle(&disk, below, 3).expect("recycle");
+            file::recycle(&disk, &name_of(below), 3).expect("recycle");
         }
         let mut text = String::new();
         (&reader).read_to_string(&mut text).expect("read");

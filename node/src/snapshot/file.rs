@@ -10,12 +10,12 @@
 //! is invalid if the end frame is missing, or if its records do not match the state hash. In a
 //! node's snapshot directory, it is also invalid if its configuration belongs to another cluster.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use journal::{Disk, DiskFile};
+use journal::Disk;
 use paxos::{Configuration, Slot};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -37,6 +37,9 @@ const PREFIX: &str = "snapshot-";
 /// Prefix of files that are being received. They survive a restart, so that the transfer can
 /// resume.
 pub(super) const INCOMING: &str = "incoming-";
+/// Prefix of the files that are kept as history (`history.rs`). Their names end in [`UNFINISHED`],
+/// so a release without history deletes them at startup.
+pub(super) const HISTORY: &str = "history-";
 pub(super) const UNFINISHED: &str = ".part";
 /// An old snapshot file whose disk space the next snapshot reuses. Freeing and allocating that much
 /// space would delay journal fsyncs by tens of milliseconds.
@@ -141,7 +144,7 @@ fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {
     };
     let mut found = Vec::new();
     for name in disk.list().map_err(fail("list", ""))? {
-        if name.starts_with(INCOMING) {
+        if name.starts_with(INCOMING) || name.starts_with(HISTORY) {
             continue;
         }
         if name.ends_with(UNFINISHED) {
@@ -232,14 +235,52 @@ pub(super) fn read(
     name: &str,
     loader: fn(SnapshotHead, u32) -> Loader,
 ) -> Result<(FileId, RestoredState), SnapshotError> {
-    let (mut frames, below, configuration, (head, order)) = open(disk, name)?;
-    let mut loader = loader(head, configuration.store_version);
+    let mut opened = open(disk, name)?;
+    let state = read_state(&mut opened, loader)?;
+    let (frames, below, ..) = opened;
+    Ok((FileId { below, bytes: frames.length, sum: frames.finish()? }, state))
+}
+
+/// Loads a snapshot from the start of `input`, and leaves the bytes after it unread. `name` is for
+/// error messages.
+pub fn read_stream(name: &str, input: &mut impl Read) -> Result<RestoredState, SnapshotError> {
+    let source = Box::new(|_, bytes: &mut [u8]| input.read_exact(bytes));
+    read_state(&mut read_header(Frames::new(name.into(), source, u64::MAX))?, Loader::new)
+}
+
+fn read_state(
+    (frames, below, configuration, (head, order)): &mut Opened<'_>,
+    loader: fn(SnapshotHead, u32) -> Loader,
+) -> Result<RestoredState, SnapshotError> {
+    let mut loader = loader(head.clone(), configuration.store_version);
     while let Some(chunk) = frames.next_chunk()? {
         loader.add(&chunk).map_err(|error| frames.corruption_error(&error.to_string()))?;
     }
     let store = loader.finish().map_err(|error| frames.corruption_error(&error.to_string()))?;
-    let file = FileId { below, bytes: frames.length, sum: frames.finish()? };
-    Ok((file, RestoredState { below, configuration, order, store }))
+    Ok(RestoredState {
+        below: *below,
+        configuration: configuration.clone(),
+        order: order.clone(),
+        store,
+    })
+}
+
+/// Writes `state` to `out` in the format of a snapshot file.
+pub fn write_stream(state: RestoredState, out: &mut impl Write) -> io::Result<()> {
+    let mut write_frame = frame_writer(out);
+    write_frame(HEAD, &encode_head(state.below, &state.configuration, &state.head())?)?;
+    state.store.snapshot_chunks(|chunk| write_frame(CHUNK, chunk))?;
+    write_frame(END, &[])
+}
+
+/// Returns a function that writes a file's frames to `out`, given each one's kind and payload.
+pub(super) fn frame_writer(out: &mut impl Write) -> impl FnMut(u8, &[u8]) -> io::Result<()> {
+    let mut number = 0;
+    move |kind, payload| {
+        out.write_all(&frame_header(number, kind, payload)?)?;
+        number += 1;
+        out.write_all(payload)
+    }
 }
 
 /// Returns the length of an unfinished file's valid prefix. After a power failure, data that was
@@ -270,8 +311,8 @@ pub(super) fn list_skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
 ///
 /// After a power failure, the truncated file may reappear under its old name. That is safe: the
 /// oldest snapshot is read only if all others are corrupt.
-pub(super) fn recycle(disk: &dyn Disk, below: Slot, newest_bytes: u64) -> io::Result<()> {
-    disk.rename(&name_of(below), SPARE)?;
+pub(super) fn recycle(disk: &dyn Disk, name: &str, newest_bytes: u64) -> io::Result<()> {
+    disk.rename(name, SPARE)?;
     let file = disk.open(SPARE)?;
     if file.is_locked_by_reader()? {
         return remove_if_exists(disk, SPARE);
@@ -286,48 +327,63 @@ pub(super) fn remove_if_exists(disk: &dyn Disk, name: &str) -> io::Result<()> {
     }
 }
 
-pub(super) fn open(
-    disk: &dyn Disk,
-    name: &str,
-) -> Result<(Frames, Slot, Configuration, (SnapshotHead, Order)), SnapshotError> {
-    let mut frames = Frames::open(disk, name).map_err(|source| {
+/// A file whose header has been read, and the contents of that header.
+type Opened<'a> = (Frames<'a>, Slot, Configuration, (SnapshotHead, Order));
+
+pub(super) fn open(disk: &dyn Disk, name: &str) -> Result<Opened<'static>, SnapshotError> {
+    let frames = Frames::open(disk, name).map_err(|source| {
         let path = disk.path(name);
         SnapshotError::Io { doing: "open", path, source }
     })?;
+    let opened @ (_, _, Configuration { cluster_uuid, .. }, _) = read_header(frames)?;
+    let is_foreign = disk.owner().is_some_and(|owner| owner.cluster != cluster_uuid);
+    if rules::rule!(SnapshotBelongsToItsCluster, is_foreign) {
+        return Err(SnapshotError::Foreign {
+            path: disk.path(name),
+            cluster: ClusterUuid(cluster_uuid),
+        });
+    }
+    Ok(opened)
+}
+
+fn read_header(mut frames: Frames<'_>) -> Result<Opened<'_>, SnapshotError> {
     let (kind, bytes) = frames.next()?;
     let Some((version, fields)) = bytes.split_first().filter(|_| kind == HEAD) else {
         return Err(frames.corruption_error("the header is missing"));
     };
     Versions::only(VERSION)
         .check("file", *version)
-        .map_err(|version| SnapshotError::OtherVersion { path: disk.path(name), version })?;
-    let (below, configuration, head): (_, Configuration, _) =
+        .map_err(|version| SnapshotError::OtherVersion { path: frames.path.clone(), version })?;
+    let (below, configuration, head) =
         borsh::from_slice(fields).map_err(|error| frames.corruption_error(&error.to_string()))?;
-    let cluster = ClusterUuid(configuration.cluster_uuid);
-    let is_foreign = disk.owner().is_some_and(|owner| owner.cluster != cluster.0);
-    if rules::rule!(SnapshotBelongsToItsCluster, is_foreign) {
-        return Err(SnapshotError::Foreign { path: disk.path(name), cluster });
-    }
     Ok((frames, below, configuration, head))
 }
 
-pub(super) struct Frames {
+/// Fills a buffer with the bytes at an offset. The offsets of successive calls leave no gaps.
+type Source<'a> = Box<dyn FnMut(u64, &mut [u8]) -> io::Result<()> + 'a>;
+
+pub(super) struct Frames<'a> {
     path: PathBuf,
-    file: Box<dyn DiskFile>,
+    source: Source<'a>,
     /// The file's length. It bounds the allocation for a frame, because a corrupt frame can claim
     /// any length.
-    length: u64,
+    pub(super) length: u64,
     /// Offset and number of the next frame.
     offset: u64,
     number: u64,
     hash: Xxh3,
 }
 
-impl Frames {
-    fn open(disk: &dyn Disk, name: &str) -> io::Result<Frames> {
-        let (path, file) = (disk.path(name), disk.open(name)?);
+impl<'a> Frames<'a> {
+    fn new(path: PathBuf, source: Source<'a>, length: u64) -> Frames<'a> {
+        Frames { path, source, length, offset: 0, number: 0, hash: Xxh3::new() }
+    }
+
+    fn open(disk: &dyn Disk, name: &str) -> io::Result<Frames<'a>> {
+        let file = disk.open(name)?;
         let length = file.len()?;
-        Ok(Frames { path, file, length, offset: 0, number: 0, hash: Xxh3::new() })
+        let source = Box::new(move |offset, bytes: &mut [u8]| file.read_at(offset, bytes));
+        Ok(Frames::new(disk.path(name), source, length))
     }
 
     /// Checks that nothing follows the end frame. Returns the checksum of the whole file.
@@ -366,7 +422,7 @@ impl Frames {
     }
 
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> Result<(), SnapshotError> {
-        self.file.read_at(offset, bytes).map_err(|source| match source.kind() {
+        (self.source)(offset, bytes).map_err(|source| match source.kind() {
             ErrorKind::UnexpectedEof => self.corruption_error("unexpected end of file"),
             _ => SnapshotError::Io { doing: "read", path: self.path.clone(), source },
         })?;
@@ -390,7 +446,7 @@ pub(super) fn encode_head(
 }
 
 /// Returns the bytes that precede the payload of frame `number`.
-pub(super) fn frame_header(number: u64, kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
+fn frame_header(number: u64, kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
     let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
     borsh::to_vec(&(kind, length, checksum(number, kind, payload)))
 }

@@ -14,6 +14,14 @@ pub(super) struct Sizes {
     pub(super) all_files: u64,
 }
 
+impl Sizes {
+    /// The free disk space below which snapshots are due early. The current journal segments are
+    /// freed only after two more snapshots, and a node keeps up to three snapshot files.
+    pub(super) fn wanted_free_bytes(self, every_bytes: u64) -> u64 {
+        (3 * self.data).saturating_sub(self.all_files).max(self.data) + 4 * every_bytes
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Schedule {
     /// Minimum journal growth between two snapshots.
@@ -51,15 +59,12 @@ impl Schedule {
     }
 
     /// Returns true if letting the journal grow further would use disk space that snapshots need.
-    /// The current journal segments are freed only after two more snapshots, and a node keeps up to
-    /// three snapshot files.
     fn is_space_short(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
         if self.grown_bytes < self.next_check_bytes {
             return false;
         }
         self.next_check_bytes = self.grown_bytes + self.every_bytes / 4;
-        let files_bytes = (3 * sizes.data).saturating_sub(sizes.all_files).max(sizes.data);
-        disk.free_bytes().unwrap_or(0) < files_bytes + 4 * self.every_bytes
+        disk.free_bytes().unwrap_or(0) < sizes.wanted_free_bytes(self.every_bytes)
     }
 
     pub(super) fn snapshot_begins(&mut self, full_again_us: u64) {

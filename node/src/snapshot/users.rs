@@ -79,15 +79,11 @@ pub fn replace(path: &Path, users: StoredUsers, out: &mut impl Write) -> Result<
     };
     // The header comes first and holds the state hash, so read the chunks twice.
     let head = copy_chunks(&mut |_| Ok(()))?;
-    let mut number = 0;
-    let mut write_frame = |kind, payload: &[u8]| {
-        out.write_all(&file::frame_header(number, kind, payload)?)?;
-        number += 1;
-        anyhow::Ok(out.write_all(payload)?)
-    };
+    let mut write_frame = file::frame_writer(out);
     write_frame(HEAD, &file::encode_head(below, &configuration, &(head, order))?)?;
-    copy_chunks(&mut |chunk| write_frame(CHUNK, chunk))?;
+    copy_chunks(&mut |chunk| Ok(write_frame(CHUNK, chunk)?))?;
     write_frame(END, &[])?;
+    drop(write_frame);
     Ok(out.flush()?)
 }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 
 use bytes::Bytes;
 use journal::Disk;
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::durable::{DiskPacing, is_failed_sync};
 use super::file::{self, Writer, name_of};
+use super::history::{self, Keeper};
 use super::partial_file::{self, PartialFile};
 use super::{LastCopyOutcome, LastCopyTask};
 use crate::consensus::RestoredState;
@@ -35,7 +36,7 @@ pub enum SnapshotTask {
     Free(Trimmed),
     /// Verify this snapshot file before it is sent to a peer.
     Check { below: Slot },
-    /// Keep this old file's disk space for the next snapshot, up to `newest_bytes`.
+    /// Keep this old file as history, or its disk space for the next snapshot, up to `newest_bytes`.
     Recycle { below: Slot, newest_bytes: u64 },
     /// Free disk space: remove the spare file (an old snapshot kept for its disk space) and, if
     /// given, the snapshot file for slot `below`.
@@ -96,15 +97,25 @@ pub struct WorkerQueues {
 
 impl WorkerQueues {
     /// Starts the snapshot thread. It notifies `wake` after every result.
-    pub fn start_thread(self, disk: Arc<dyn Disk>, wake: Arc<Notify>) -> io::Result<()> {
-        let mut files = Files { pace: Some(DiskPacing::START), ..Files::new(disk) };
+    pub fn start_thread(
+        self,
+        disk: Arc<dyn Disk>,
+        history: Option<Keeper>,
+        wake: Arc<Notify>,
+    ) -> io::Result<()> {
+        let mut files = Files { pace: Some(DiskPacing::START), history, ..Files::new(disk) };
         threads::start_low_priority("snapshot", move || {
             let mut report = |done| {
                 let _ = self.results.send(done);
                 wake.notify_one();
             };
-            while let Ok(task) = self.received.recv() {
-                files.work_and_serve(task, &self.received, &mut report);
+            loop {
+                files.limit_history();
+                match self.received.recv_timeout(history::CHECK_INTERVAL) {
+                    Ok(task) => files.work_and_serve(task, &self.received, &mut report),
+                    Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
             }
         })
     }
@@ -116,11 +127,18 @@ pub struct Files {
     incoming: Option<PartialFile>,
     /// If set, snapshot writes are throttled so that they do not delay the journal.
     pub(super) pace: Option<DiskPacing>,
+    history: Option<Keeper>,
 }
 
 impl Files {
     pub fn new(disk: Arc<dyn Disk>) -> Files {
-        Files { disk, incoming: None, pace: None }
+        Files { disk, incoming: None, pace: None, history: None }
+    }
+
+    fn limit_history(&mut self) {
+        if let Some(history) = &mut self.history {
+            history.check();
+        }
     }
 
     /// Runs one task. While writing a snapshot, also runs the tasks that arrive on `pending_tasks`.
@@ -136,6 +154,7 @@ impl Files {
         };
         let mut load = None;
         let done = self.write(*snapshot, &mut |files| {
+            files.limit_history();
             for task in pending_tasks.try_iter() {
                 if matches!(task, SnapshotTask::Load(_)) {
                     load = Some(task);
@@ -194,12 +213,14 @@ impl Files {
                 let result = result.map(|(file, _)| file).map_err(|error| error.to_string());
                 Some(Done::Checked { below, result })
             }
-            // Free the old file's disk space, because the file that is being received may need it.
-            SnapshotTask::Recycle { below, .. } if self.incoming.is_some() => {
-                self.remove(Some(below))
-            }
             SnapshotTask::Recycle { below, newest_bytes } => {
-                let recycled = file::recycle(&*self.disk, below, newest_bytes);
+                // Do not hold on to disk space that the file that is being received may need.
+                let reused_bytes = self.incoming.is_none().then_some(newest_bytes);
+                let recycled = match (&mut self.history, reused_bytes) {
+                    (Some(history), _) => history.add_snapshot(below, reused_bytes),
+                    (None, Some(bytes)) => file::recycle(&*self.disk, &name_of(below), bytes),
+                    (None, None) => return self.remove(Some(below)),
+                };
                 cleanup_result("reuse the space of an old snapshot", recycled)
             }
             SnapshotTask::Remove { below } => self.remove(below),
@@ -211,6 +232,9 @@ impl Files {
             }
             SnapshotTask::Verify(file) => {
                 let incoming = self.incoming.take_if(|incoming| incoming.file == file)?;
+                if let Some(history) = &mut self.history {
+                    history.add_gap(file.below);
+                }
                 Some(match incoming.finish() {
                     Ok(Ok(configuration)) => Done::Verified { file, configuration },
                     Ok(Err(error)) => Done::ReceiveFailed { file, error, bad: true },

@@ -90,6 +90,16 @@ tests:
         eval_time: 2h
         exp_alerts: []
 
+  - name: 'PaxosDiskFullSoon stays silent while only the history grows'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '20000000000-80000000x150'}
+      - {series: 'paxos_history_bytes{cluster="demo",node="n1",host="h-n1"}', values: '0+80000000x150'}
+    alert_rule_test:
+      - alertname: PaxosDiskFullSoon
+        eval_time: 2h
+        exp_alerts: []
+
   - name: 'PaxosSnapshotStale fires when snapshots fail and none succeeds'
     interval: 1m
     input_series:

@@ -24,6 +24,8 @@ pub(super) fn set(exposition: &Exposition, status: &NodeStatus) {
         (&table::APPLY_LAG_SLOTS, status.chosen_slot.saturating_sub(status.applied_slot)),
         (&table::PROPOSALS_PENDING, status.proposals_pending),
         (&table::JOURNAL_BYTES, status.journal_bytes),
+        (&table::HISTORY_BYTES, status.history.map_or(0, |it| it.bytes)),
+        (&table::HISTORY_SECONDS, status.history_ms().unwrap_or(0) / 1_000),
         (&table::DATA_DISK_FREE, status.disk_free_bytes),
         (&table::DATA_DISK_SIZE, status.disk_total_bytes),
         (&table::DATA_DISK_FREE_INODES, status.disk_free_inodes),
