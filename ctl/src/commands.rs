@@ -14,8 +14,10 @@ pub mod debug;
 pub mod destroy;
 pub mod exec;
 pub mod export;
+mod from_backup;
 pub mod gateway;
 pub mod help;
+pub mod history;
 pub mod import;
 pub mod init;
 pub mod logs;
@@ -123,6 +125,7 @@ pub enum Members {
 
 #[derive(Debug, Subcommand)]
 pub enum Data {
+    History(history::Args),
     Backup(backup::Args),
     Restore(restore::Args),
     Recover(recover::Args),
@@ -182,6 +185,7 @@ impl Verb {
                 Members::Member(args) =>   Job::new(Supported, AfterStep, member::run(args, context)),
             },
             Verb::Data(verb) => match verb {
+                Data::History(args) =>    Job::new(Supported, Immediate, history::run(args, context)),
                 Data::Backup(args) =>     Job::new(Unsupported, Immediate, backup::run(args, context)),
                 Data::Restore(args) =>    Job::new(Supported, AfterStep, restore::run(args, context)),
                 Data::Recover(args) =>    Job::new(Supported, AfterStep, recover::run(args, context)),

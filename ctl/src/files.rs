@@ -1,6 +1,7 @@
 //! Checks and writes files on the operator's machine.
 
 pub mod backup_file;
+pub mod backup_input;
 pub mod backup_users;
 
 use std::fs;

@@ -15,6 +15,8 @@
 //! target also reports its changes, so that the migration can detect an application that starts
 //! using it too early. `conditions.rs` checks the migration's assumptions, and `omissions.rs` lists
 //! what is not copied, and which of these losses the operator must accept.
+//!
+//! `recovery.rs` uses the same workers to add keys from a backup to a cluster that is in use.
 
 #![forbid(unsafe_code)]
 
@@ -31,12 +33,14 @@ mod keyspace_events;
 mod ledger;
 mod marker;
 mod memory;
+mod merge;
 mod omissions;
 mod pipeline;
 mod plan;
 mod preflight;
 mod procedure;
 mod reading;
+mod recovery;
 mod replies;
 mod server;
 mod stream;
@@ -45,7 +49,9 @@ mod worker;
 
 pub use error::{Error, Obstacle, Side, Unsupported};
 pub use plan::{
-    AcceptedLosses, BlockSource, Endpoint, Event, ExistingKeys, Operator, Plan, Summary,
+    AcceptedLosses, BlockSource, Conflict, Effect, Endpoint, Event, ExistingKeys, Operator, Plan,
+    Recovered, Recovery, Summary,
 };
 pub use preflight::{Finding, Level, run as dry_run};
 pub use procedure::run;
+pub use recovery::run as recover;

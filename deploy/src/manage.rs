@@ -4,6 +4,7 @@
 pub mod admin;
 pub mod backup;
 pub mod bundle;
+pub mod history;
 pub mod lost_members;
 pub mod surviving_disks;
 pub mod users;

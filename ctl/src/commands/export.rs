@@ -20,7 +20,12 @@ pub struct Args {
 }
 
 pub async fn run(Args { options }: Args, context: &Context) -> Result<()> {
-    let request =
-        Migration { cluster: Side::Source, options, block: BlockSource::Never, missing: false };
+    let request = Migration {
+        cluster: Side::Source,
+        options,
+        block: BlockSource::Never,
+        missing: false,
+        conflict: None,
+    };
     migrate::run(request, context).await
 }

@@ -1,12 +1,12 @@
 //! The options of `paxosctl import`. The implementation is in `migrate.rs`.
 
-use crate::migration::{BlockSource, Side};
+use crate::migration::{BlockSource, Conflict, Side};
 
 use super::migrate::{self, Migration, Options};
 use crate::error::Result;
 use crate::job::Context;
 
-/// Migrate data from a Redis server to the cluster.
+/// Migrate data from a Redis server, or recover keys from a backup file.
 ///
 /// Copies keys of all types with their expiry times, as well as functions and the setting
 /// notify-keyspace-events, from Redis, Redis Cluster or Valkey. The command succeeds only after it
@@ -15,6 +15,11 @@ use crate::job::Context;
 /// Start with --dry-run, which reports incompatibilities. With --follow, your applications keep
 /// running during the copy, and the Redis server rejects writes from the cutover on. Without it,
 /// stop them first.
+///
+/// From a backup file, the command adds the keys that match --match while your applications keep
+/// running. It names each key that already exists, and leaves it unchanged unless you pass --merge,
+/// --replace or --copy-as. --dry-run shows the effect on each key. For 24 hours, running the command
+/// again with the same backup skips the keys that it has recovered.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -27,18 +32,29 @@ pub struct Args {
     /// afterwards is missing from the cluster.
     #[arg(long, requires = "follow", conflicts_with = "block_source")]
     no_block_source: bool,
-    /// Add only the keys that are missing from the cluster, for example from a backup. Applications
-    /// can keep using the cluster.
+    /// Add only the keys that are missing from the cluster. Applications can keep using the cluster.
+    /// This is the default for a backup file.
     #[arg(long, conflicts_with_all = ["follow", "replace", "delete"])]
     missing: bool,
+    /// If a key of the backup file exists, add the elements that it is missing. They go to the left
+    /// end of a list. Existing fields and scores stay, and strings and streams are skipped.
+    #[arg(long, conflicts_with_all = ["missing", "replace"])]
+    merge: bool,
+    /// If a key of the backup file exists, add the backup's version under the key's name with this
+    /// suffix, such as `:recovered`.
+    #[arg(long, value_name = "SUFFIX", conflicts_with_all = ["missing", "replace", "merge"])]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    copy_as: Option<String>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let Args { options, block_source, no_block_source, missing } = args;
+    let Args { options, block_source, no_block_source, missing, merge, copy_as } = args;
+    let conflict = copy_as.map(Conflict::CopyAs).or(merge.then_some(Conflict::Merge));
     let block = match (block_source, no_block_source) {
         (true, _) => BlockSource::Always,
         (_, true) => BlockSource::Never,
         _ => BlockSource::IfFullyMigrated,
     };
-    migrate::run(Migration { cluster: Side::Target, options, block, missing }, context).await
+    migrate::run(Migration { cluster: Side::Target, options, block, missing, conflict }, context)
+        .await
 }

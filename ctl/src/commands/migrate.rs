@@ -4,16 +4,18 @@
 //! It reaches the cluster through an in-process gateway, so a node failure never duplicates or
 //! reorders a write.
 
+mod backup;
 mod errors;
 mod operator;
 mod url;
 
+use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use crate::migration::{
-    self, AcceptedLosses, BlockSource, Endpoint, ExistingKeys, Finding, Level, Operator, Plan,
-    Side, Summary,
+    self, AcceptedLosses, BlockSource, Conflict, Endpoint, ExistingKeys, Finding, Level, Operator,
+    Plan, Side, Summary,
 };
 use api::format::{pluralize, sanitize_text};
 use serde_json::json;
@@ -37,9 +39,9 @@ pub struct Options {
     /// `unix://[USER@]/PATH[?db=DATABASE]`. Without DATABASE, all databases are copied and keep
     /// their numbers. With it, only that database is copied, and it corresponds to database 0 of
     /// the cluster. The password is read from the environment variable REDISCLI_AUTH. For TLS, use
-    /// `rediss://`.
+    /// `rediss://`. `import` also accepts a backup file, or `-` to read one from stdin.
     #[arg(value_name = "URL")]
-    url: String,
+    url: OsString,
     /// Copy while your applications keep running. When prompted, stop them and press Enter, or send
     /// a line to stdin.
     #[arg(long)]
@@ -80,6 +82,28 @@ pub struct Options {
     tls: TlsOptions,
 }
 
+impl Options {
+    /// Returns a plan that copies the keys once, and nothing else.
+    fn plan(&self, source: Endpoint, target: Endpoint, existing: ExistingKeys) -> Plan {
+        Plan {
+            source,
+            target,
+            pattern: self.pattern.clone(),
+            existing,
+            skips_unsupported: self.skip_unsupported,
+            follows: false,
+            block: BlockSource::Never,
+            copies_keyspace_events: false,
+            accepted: AcceptedLosses {
+                unknown_properties: self.allow_newer_source,
+                replication_lag: self.allow_replica,
+                idempotency_ids: self.drop_idmp_ids,
+            },
+            recovery: None,
+        }
+    }
+}
+
 fn parse_duration_or_zero(text: &str) -> Result<Duration, String> {
     if matches!(text, "0" | "0s") { Ok(Duration::ZERO) } else { crate::cli::duration(text) }
 }
@@ -90,15 +114,23 @@ pub struct Migration {
     pub options: Options,
     pub block: BlockSource,
     pub missing: bool,
+    /// Set by the options that need a backup file as the source.
+    pub conflict: Option<Conflict>,
 }
 
 /// Migrates the data between the Redis server and the cluster. A dry run only prints its findings.
 /// Ctrl-C cancels a migration only until the applications may switch to the target.
 pub async fn run(request: Migration, context: &Context) -> Result<()> {
-    let Migration { cluster: cluster_side, options, block, missing } = &request;
+    let Migration { cluster: cluster_side, options, block, missing, conflict } = &request;
     let verb = if *cluster_side == Side::Target { "import" } else { "export" };
     let terminal = &Terminal::new(context, verb, options.watch);
-    let url = Url::parse(&options.url, url::password_from_env().is_some())
+    if *cluster_side == Side::Target && backup::is_file(options.url.as_ref()) {
+        return backup::import(options, conflict.clone(), terminal, context).await;
+    }
+    if conflict.is_some() {
+        return Err(Error::usage("--merge and --copy-as need a backup file as the source"));
+    }
+    let url = Url::parse(&options.url.to_string_lossy(), url::password_from_env().is_some())
         .map_err(|why| Error::usage("invalid Redis server URL").because(why))?;
     let redis = url.endpoint(&options.tls)?;
     // A database in the URL corresponds to database 0 of the cluster.
@@ -115,19 +147,10 @@ pub async fn run(request: Migration, context: &Context) -> Result<()> {
         _ => ExistingKeys::Refuse,
     };
     let plan = Plan {
-        source,
-        target,
-        pattern: options.pattern.clone(),
-        existing,
-        skips_unsupported: options.skip_unsupported,
         follows: options.follow,
         block: *block,
         copies_keyspace_events: !options.skip_keyspace_events && !missing,
-        accepted: AcceptedLosses {
-            unknown_properties: options.allow_newer_source,
-            replication_lag: options.allow_replica,
-            idempotency_ids: options.drop_idmp_ids,
-        },
+        ..options.plan(source, target, existing)
     };
     let explain = |error| {
         let error = terminal
@@ -228,7 +251,7 @@ fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> 
             text += &format!("; {label}: {count}");
         }
     }
-    let json = json!({
+    let mut json = json!({
         "keys": keys,
         "expiring": expiring,
         "libraries": libraries,
@@ -239,6 +262,9 @@ fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> 
         "first_copy_seconds": summary.first_copy.as_secs_f64(),
         "pause_seconds": summary.pause.as_secs_f64(),
     });
+    if !summary.recovered.is_empty() {
+        json["results"] = backup::show_keys(summary.recovered.iter(), context);
+    }
     context.print(json, text);
     let Some(key) = late_write else { return Ok(()) };
     Err(Error::new(Kind::Partly, "a client wrote to the source after the cutover")

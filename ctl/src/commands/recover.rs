@@ -170,6 +170,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         command: Verb::Recover,
         desired: &desired,
         file: BackupFile::open(&path)?,
+        argument: &path,
         set_aside: true,
         start: &args.start,
         confirm: &|file| {

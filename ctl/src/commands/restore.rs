@@ -1,7 +1,7 @@
 mod users;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::backup::CheckedBackup;
@@ -27,6 +27,7 @@ use crate::cluster::created;
 use crate::commands::{monitor, user};
 use crate::error::{Error, Result};
 use crate::files::backup_file;
+use crate::files::backup_input::{Input, Spool};
 use crate::job::Context;
 
 /// Start a new cluster from a backup.
@@ -44,7 +45,7 @@ use crate::job::Context;
 /// you pass `--drill`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Backup file written by `backup` or `recover`.
+    /// Backup file written by `backup` or `recover`. `-` reads it from stdin.
     pub file: PathBuf,
     /// Move existing data on the hosts to a `replaced-TIME` subdirectory of the data directory. It
     /// stays there until you remove it or run `destroy`.
@@ -99,8 +100,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             )));
     }
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
-    let found = backup_file::check_for_restore(&releases, &args.file).await?;
-    let file = BackupFile::open(&args.file)?;
+    let input = Input::open(&args.file, Spool::Disk).await?;
+    let found = backup_file::check_for_restore(&releases, &input).await?;
+    let file = BackupFile::open(&input.path)?;
     let fleet = cluster::connect_all(context, &inventory).await;
     let hint = "if this host is lost, remove it from the inventory or replace it with a new host";
     Error::merge(fleet.unreachable.clone()).map_err(|error| error.and_hint(hint))?;
@@ -119,6 +121,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         command: Verb::Restore,
         desired: &desired,
         file,
+        argument: input.argument(),
         set_aside: args.set_aside,
         start: &args.start,
         confirm: &|_| context.ui.confirm(&question),
@@ -178,6 +181,8 @@ pub struct Restore<'a> {
     pub command: Verb,
     pub desired: &'a DesiredState<'a>,
     pub file: BackupFile,
+    /// How to name the file on a command line.
+    pub argument: &'a Path,
     pub set_aside: bool,
     pub start: &'a StartOptions,
     /// Prompts the user. The argument is the file that the hosts will receive.
@@ -230,7 +235,8 @@ impl Restore<'_> {
     /// Returns the command line that performs this restore, and therefore also resumes it after an
     /// interruption. It is recorded in the audit log, where `status` finds it.
     fn command_line(&self) -> Command {
-        let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
+        let path = std::path::absolute(self.argument).ok().filter(|_| self.argument != "-");
+        let path = path.unwrap_or_else(|| self.argument.to_owned());
         let option = if self.set_aside { "--set-aside " } else { "" };
         let drill = if matches!(self.source, Source::MayRun) { "--drill " } else { "" };
         let users = match self.start.users {
@@ -312,7 +318,6 @@ impl Change for PreparedRestore<'_> {
 mod tests {
     use std::collections::BTreeMap;
     use std::net::TcpListener;
-    use std::path::Path;
 
     use clap::{Args as _, FromArgMatches};
     use deploy::plan::{self, Quorum};
@@ -334,6 +339,7 @@ mod tests {
             command: Verb::Restore,
             desired,
             file: BackupFile::default(),
+            argument: Path::new("-"),
             set_aside: true,
             start: &StartOptions::from_arg_matches(&options).unwrap(),
             confirm: &|_| Ok(()),

@@ -1,4 +1,3 @@
-mod from_backup;
 mod view;
 
 use std::path::PathBuf;
@@ -17,7 +16,7 @@ use workload::verify::Verification;
 
 use crate::cli::duration;
 use crate::cluster::discovery;
-use crate::commands::chaos;
+use crate::commands::{chaos, from_backup};
 use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
 use crate::local::setup::{self, NodeBinary};
@@ -95,6 +94,10 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let clients_min = u32::from(args.steady);
     let clients = setup::parse_make_variable("CLIENTS", &args.clients, clients_min..=CLIENTS_MAX)?;
     let mut behaviour = setup::load_preset(&args.config)?;
+    // `history` needs hosts, so nothing could read the files. Another release may not know this key.
+    if !args.binary.is_specified() {
+        behaviour.history_hours = 0;
+    }
     if args.chaos.chaos {
         behaviour.chaos = true;
         // The report is written to this directory. Create it now, so that this cannot fail after
@@ -120,6 +123,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     if let Some(file) = &args.from {
         setup::check_ports(&spec.addresses())?;
         backup = Some(from_backup::open(file, &mut spec, context).await?);
+        context.ui.say(format!(
+            "the data stays in memory, and needs a password. Your `paxosctl` commands find it \
+             themselves. For redis-cli: export REDISCLI_AUTH=$(cat {})",
+            deploy::remote::ssh::quote_path(&spec.dir.join(discovery::PASSWORD_FILE))
+        ));
     } else {
         if setup::prepare(&spec, args.keep)? {
             context.ui.say(format!(

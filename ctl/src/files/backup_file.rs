@@ -1,9 +1,8 @@
 //! Names, writes and verifies backup files on this machine.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use api::backup::series;
@@ -12,10 +11,12 @@ use api::format::size;
 use deploy::artifacts::release::Release;
 use deploy::local_file::{self, NamedTempFile};
 use monitoring::date::rfc3339;
+use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::fs::File;
 use tokio::process::Command;
 
+use super::backup_input::{self, Input};
 use crate::error::{Error, Kind, Result};
 use crate::error::{file_error, internal};
 
@@ -109,7 +110,7 @@ pub async fn finish(
 ) -> Result<bool> {
     file.sync_all().await.map_err(file_error("write", path))?;
     drop(file);
-    let found = check(releases, partial.path()).await?;
+    let found = check(releases, partial.path(), path).await?;
     // Compare only these fields, because the host may run another release, whose other
     // `BackupFacts` fields can differ for the same file.
     let fingerprint = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
@@ -127,10 +128,9 @@ pub async fn finish(
 /// there is no node binary for this machine to read the backup with.
 pub async fn check_for_restore(
     releases: &BTreeMap<String, Release>,
-    path: &Path,
+    Input { name: path, path: readable, .. }: &Input,
 ) -> Result<Option<CheckedBackup>> {
-    reject_rdb(path)?;
-    let Some(found) = check(releases, path).await? else { return Ok(None) };
+    let Some(found) = check(releases, readable, path).await? else { return Ok(None) };
     let (needed, newest) = (found.facts.store_version, found.store_version_newest);
     if needed > newest {
         return Err(Error::usage(format!("cannot restore the backup {}", path.display()))
@@ -142,50 +142,55 @@ pub async fn check_for_restore(
     Ok(Some(found))
 }
 
-/// Returns an error with a hint if the file starts with the magic bytes of a Redis or Valkey RDB
-/// dump.
-fn reject_rdb(path: &Path) -> Result<()> {
-    let mut magic = [0; 6];
-    // Ignore errors: the backup check reports an unreadable file.
-    let _ = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic));
-    if !matches!(&magic, b"REDIS0" | b"VALKEY") {
-        return Ok(());
-    }
-    Err(Error::usage(format!("{} is not a cluster backup", path.display()))
-        .because("it is a Redis or Valkey RDB file")
-        .hint(RDB_HINT))
-}
-
 /// Verifies a backup and returns its metadata, such as the state hash. Returns `None` if `releases`
-/// has no node binary for this machine's architecture.
-async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
+/// has no node binary for this machine's architecture. Errors refer to the file as `name`.
+async fn check(
+    releases: &BTreeMap<String, Release>,
+    path: &Path,
+    name: &Path,
+) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
-    let mut command = node_command(&release.path, "check", path);
-    let description = format!("read the backup {}", path.display());
-    let output = command.output().await.map_err(internal(&description))?;
-    if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        return Err(Error::usage(format!("cannot {description}"))
-            .because("the file is corrupt, incomplete, or not a backup")
-            .because(stderr.trim().trim_start_matches("error: "))
-            .hint("use another backup"));
-    }
-    serde_json::from_slice(&output.stdout).map(Some).map_err(internal(&description))
+    let description = format!("read the backup {}", name.display());
+    let output = node_command(&release.path, "check", path)?.output().await;
+    let output = output.map_err(file_error("run", &release.path))?;
+    let stdout = stdout_of(output, &description)?;
+    serde_json::from_slice(&stdout).map(Some).map_err(internal(&description))
 }
 
 /// Returns the command `paxos-node backup VERB PATH`, with a memory limit and without core dumps.
-pub(super) fn node_command(binary: &Path, verb: &str, path: &Path) -> Command {
+/// The process inherits the open file, because a path such as `/dev/stdin` would mean something
+/// else to it.
+pub(super) fn node_command(binary: &Path, verb: &str, path: &Path) -> Result<Command> {
+    let file = std::fs::File::open(path).map_err(file_error("read", path))?;
     let mut command = Command::new(binary);
-    let set_limits = || {
+    command.args(["backup", verb]).arg(backup_input::path_of(&file));
+    let prepare = move || {
         let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
         // Ignore errors: if the existing limit is lower, it stays in effect.
         let _ = setrlimit(Resource::Data, limit_of(CHECK_BYTES_MAX));
+        fcntl_setfd(&file, FdFlags::empty())?;
         Ok(setrlimit(Resource::Core, limit_of(0))?)
     };
-    // SAFETY: `set_limits` only makes system calls.
-    unsafe { command.pre_exec(set_limits) };
-    command.args(["backup", verb]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
-    command
+    // SAFETY: `prepare` only makes system calls.
+    unsafe { command.pre_exec(prepare) };
+    command.stdin(Stdio::null()).kill_on_drop(true);
+    Ok(command)
+}
+
+/// Returns the output of a [`node_command`], or the cause of its failure.
+pub(super) fn stdout_of(output: Output, description: &str) -> Result<Vec<u8>> {
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    // The process knows the file only by its descriptor, which means nothing to the user.
+    let words = stderr.trim().trim_start_matches("error: ").split(' ');
+    let cause = Vec::from_iter(words.filter(|word| !word.starts_with(backup_input::DESCRIPTORS)));
+    let error = Error::usage(format!("cannot {description}")).because(cause.join(" "));
+    Err(match output.status.code() {
+        Some(_) => error,
+        None => error.because(format!("paxos-node ended with {}", output.status)),
+    })
 }
 
 pub fn describe(facts: &BackupFacts) -> String {
@@ -240,8 +245,9 @@ mod tests {
             local_only: None,
         };
         let releases = BTreeMap::from([(std::env::consts::ARCH.to_owned(), release)]);
-        let error = check(&releases, Path::new("forged.paxos")).await.unwrap_err();
-        assert_eq!(error.causes[1].to_string(), (CHECK_BYTES_MAX >> 10).to_string());
+        let backup = Path::new("/dev/null");
+        let error = check(&releases, backup, backup).await.unwrap_err();
+        assert_eq!(error.causes[0].to_string(), (CHECK_BYTES_MAX >> 10).to_string());
     }
 
     #[test]

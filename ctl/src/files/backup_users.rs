@@ -2,17 +2,17 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
 use api::users::{StoredUsers, UsersOnDisk};
 use tokio::io::AsyncWriteExt;
 
-use super::backup_file::node_command;
-use crate::error::{Error, Result, internal};
+use super::backup_file::{node_command, stdout_of};
+use crate::error::{Result, internal};
 
 pub async fn read(binary: &Path, backup: &Path) -> Result<UsersOnDisk> {
     let description = format!("read the users in {}", backup.display());
-    let output = node_command(binary, "users", backup).output().await;
+    let output = node_command(binary, "users", backup)?.output().await;
     let stdout = stdout_of(output.map_err(internal(&description))?, &description)?;
     serde_json::from_slice(&stdout).map_err(internal(&description))
 }
@@ -20,7 +20,7 @@ pub async fn read(binary: &Path, backup: &Path) -> Result<UsersOnDisk> {
 /// Writes a copy of `backup` to `out`, with `users` instead of the backup's own.
 pub async fn replace(binary: &Path, backup: &Path, users: &StoredUsers, out: File) -> Result<()> {
     let description = format!("write a copy of {} with other users", backup.display());
-    let mut command = node_command(binary, "replace-users", backup);
+    let mut command = node_command(binary, "replace-users", backup)?;
     command.stdin(Stdio::piped()).stdout(out).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(internal(&description))?;
     let json = serde_json::to_vec(users).map_err(internal(&description))?;
@@ -28,13 +28,4 @@ pub async fn replace(binary: &Path, backup: &Path, users: &StoredUsers, out: Fil
     let _ = child.stdin.take().expect("stdin was piped").write_all(&json).await;
     let output = child.wait_with_output().await.map_err(internal(&description))?;
     stdout_of(output, &description).map(drop)
-}
-
-fn stdout_of(output: Output, description: &str) -> Result<Vec<u8>> {
-    if output.status.success() {
-        return Ok(output.stdout);
-    }
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    Err(Error::usage(format!("cannot {description}"))
-        .because(stderr.trim().trim_start_matches("error: ")))
 }

@@ -258,7 +258,7 @@ impl<'a> Copier<'a> {
         let worker = &mut self.workers[0];
         for batch in batches(&mut keys) {
             let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
-            let outcomes = worker.run_task(Task::Inspect, batch[0].db, &names).await?;
+            let outcomes = worker.run_task(Task::Inspect, self.plan, batch[0].db, &names).await?;
             for (key, outcome) in batch.iter().zip(outcomes) {
                 if self.ledger.was_written(key, outcome, &worker.source.facts) {
                     return Ok(Some(key.clone()));
@@ -307,7 +307,7 @@ impl<'a> Copier<'a> {
             while let Some(batch) = next_batch() {
                 let (db, task) = kind(&batch[0]);
                 let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();
-                let outcomes = worker.run_task(task, db, &names).await?;
+                let outcomes = worker.run_task(task, self.plan, db, &names).await?;
                 // Workers run in parallel, so charge each batch only for the time since the
                 // previous batch finished. This avoids counting any time twice.
                 let took = last_end.replace(Instant::now()).elapsed();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::migration::digest::Digest;
 use crate::migration::error::Unsupported;
+use crate::migration::plan::{Effect, Recovered};
 use crate::migration::server::ServerInfo;
 
 /// The migration stops retrying a key after this many failures. A change reported by the source
@@ -71,6 +72,8 @@ pub(crate) enum Outcome {
     Copied(Option<Observation>),
     /// The key needs no further task. `None` if the key is no longer part of the migration.
     Done(Option<Observation>),
+    /// [`Task::Add`] is finished with the key. An ordinary migration reports only skipped keys.
+    Recovered(Effect),
     Unsupported(String),
     Differs(Box<Difference>),
     Failed(String),
@@ -125,6 +128,7 @@ pub(crate) struct Ledger {
     /// The keys that changed on the source again before their last copy was compared with the
     /// target.
     uncompared: Vec<Key>,
+    recovered: Vec<Recovered>,
 }
 
 impl Ledger {
@@ -270,6 +274,10 @@ impl Ledger {
                 self.streams.remove(key);
                 return;
             }
+            Outcome::Recovered(effect) => {
+                self.entries.remove(key);
+                return self.add_recovered(key.clone(), effect);
+            }
             Outcome::Unsupported(reason) => {
                 entry.observation = None;
                 self.unsupported.insert(key.clone(), reason);
@@ -292,6 +300,18 @@ impl Ledger {
         if entry.observation.as_ref().is_some_and(|observation| observation.digest.is_stream) {
             self.streams.insert(key.clone(), took);
         }
+    }
+
+    pub(crate) fn add_recovered(&mut self, Key { db, name }: Key, effect: Effect) {
+        self.recovered.push(Recovered { db, key: name, effect });
+    }
+
+    /// Returns the keys that were recovered or skipped, in order and without duplicates.
+    pub(crate) fn take_recovered(&mut self) -> Vec<Recovered> {
+        let mut all = std::mem::take(&mut self.recovered);
+        all.sort_by(|one, other| (one.db, &one.key).cmp(&(other.db, &other.key)));
+        all.dedup_by(|one, other| (one.db, &one.key) == (other.db, &other.key));
+        all
     }
 
     pub(crate) fn task_count(&self) -> usize {
@@ -335,6 +355,7 @@ impl Ledger {
             Outcome::Unsupported(_) => !self.unsupported.contains_key(key),
             // The key changed between two pages of the read.
             Outcome::Differs(_) | Outcome::Failed(_) => true,
+            Outcome::Recovered(_) => unreachable!("an inspection recovers nothing"),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The public interface of a migration: its plan, the prompts and events for the operator, and its
 //! summary.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -23,6 +24,58 @@ pub struct Plan {
     pub block: BlockSource,
     pub copies_keyspace_events: bool,
     pub accepted: AcceptedLosses,
+    /// Set if the source serves a backup. `existing` must then be [`ExistingKeys::Keep`].
+    pub recovery: Option<Recovery>,
+}
+
+/// How keys from a backup are added to a cluster that is in use.
+pub struct Recovery {
+    /// Identifies the backup's contents.
+    pub backup_id: String,
+    /// A random word that distinguishes this run's temporary keys from those of other runs.
+    pub run_id: String,
+    pub conflict: Conflict,
+    pub is_dry_run: bool,
+}
+
+/// What to do with a key that exists both in the backup and in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Conflict {
+    Keep,
+    Replace,
+    Merge,
+    /// Add the backup's version under the key's name with this suffix.
+    CopyAs(String),
+}
+
+/// What a recovery did with one key, or would do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    Added,
+    Replaced,
+    Copied,
+    /// Counts the backup's elements: those that were added, those that the cluster already had, and
+    /// those for which it has another value or score, which stays.
+    Merged {
+        added: usize,
+        present: usize,
+        differing: usize,
+    },
+    /// Nothing was changed, for this reason.
+    Skipped(&'static str),
+    /// An earlier run has recovered the key from the same backup.
+    Repeated,
+}
+
+#[derive(Debug)]
+pub struct Recovered {
+    pub db: u32,
+    pub key: Rc<[u8]>,
+    pub effect: Effect,
+}
+
+impl Effect {
+    pub const EXISTS: Effect = Effect::Skipped("it exists in the cluster");
 }
 
 /// Whether the source rejects all writes from the cutover on.
@@ -180,6 +233,9 @@ pub struct Summary {
     pub kept: usize,
     pub libraries: usize,
     pub skipped: Unsupported,
+    /// With [`ExistingKeys::Keep`], the source's keys that the target already had. With a
+    /// [`Recovery`], all keys.
+    pub recovered: Vec<Recovered>,
     /// One sentence for each thing that was not copied, other than `skipped`.
     pub left_behind: Vec<String>,
     pub first_copy_keys: usize,

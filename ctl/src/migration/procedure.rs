@@ -14,7 +14,7 @@ use crate::migration::functions::{ExtraLibraries, Functions};
 use crate::migration::ledger::{Key, Task};
 use crate::migration::marker::{self, Marker};
 use crate::migration::plan::{
-    BlockSource, Event, ExistingKeys, Operator, Plan, Summary, unless_cancelled,
+    BlockSource, Effect, Event, ExistingKeys, Operator, Plan, Summary, unless_cancelled,
 };
 use crate::migration::{keyspace_events, omissions};
 
@@ -53,7 +53,7 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     Ok(Summary { libraries: it.functions.copied_count(), ..it.summary })
 }
 
-fn reject_if_any(obstacles: impl IntoIterator<Item = Obstacle>) -> Result<()> {
+pub(super) fn reject_if_any(obstacles: impl IntoIterator<Item = Obstacle>) -> Result<()> {
     let obstacles = Vec::from_iter(obstacles);
     if obstacles.is_empty() { Ok(()) } else { Err(Error::Rejected(obstacles)) }
 }
@@ -151,13 +151,17 @@ impl<'a> Migration<'a> {
 
     async fn add_missing(&mut self) -> Result<()> {
         let Listing { source, target, .. } = self.list_keys().await?;
-        for key in source.into_iter().filter(|key| !target.contains(key)) {
-            self.copier.ledger.assign(key, Task::Add);
+        for key in source {
+            match target.contains(&key) {
+                true => self.copier.ledger.add_recovered(key, Effect::EXISTS),
+                false => self.copier.ledger.assign(key, Task::Add),
+            }
         }
         self.copier.kept = target;
         self.copier.run_round(Some("copying")).await?;
         self.copier.drain().await?;
         self.summary.skipped = self.copier.ledger.unsupported();
+        self.summary.recovered = self.copier.ledger.take_recovered();
         self.check().await?;
         self.ensure_all_supported()?;
         self.ensure_no_failed_keys(false)?;

@@ -9,6 +9,7 @@ use crate::migration::error::Result;
 use crate::migration::ledger::{Difference, Observation, Outcome, Task};
 use crate::migration::memory;
 use crate::migration::pipeline::Pipeline;
+use crate::migration::plan::{Effect, Plan};
 use crate::migration::reading::{self, Reader};
 use crate::migration::replies::{self, Parsed};
 use crate::migration::server::Server;
@@ -28,13 +29,14 @@ pub(crate) struct Worker<'a> {
 
 /// A value read from the source that the target can store. `Err` holds the key's outcome if there
 /// is nothing to write or compare, for example because its type is unsupported.
-type CheckedValue = Result<(Value, Option<Observation>), Outcome>;
+pub(super) type CheckedValue = Result<(Value, Option<Observation>), Outcome>;
 
 impl Worker<'_> {
     /// Runs `task` on `keys` in database `db`, and returns the outcome for each key.
     pub(crate) async fn run_task(
         &mut self,
         task: Task,
+        plan: &Plan,
         db: u32,
         keys: &[&[u8]],
     ) -> Result<Vec<Outcome>> {
@@ -50,12 +52,17 @@ impl Worker<'_> {
                 bytes += reader.memory_bytes;
                 group.push(reader);
             }
-            outcomes.extend(self.work_on_group(task, group).await?);
+            outcomes.extend(self.work_on_group(task, plan, group).await?);
         }
         Ok(outcomes)
     }
 
-    async fn work_on_group(&mut self, task: Task, group: Vec<Reader<'_>>) -> Result<Vec<Outcome>> {
+    async fn work_on_group(
+        &mut self,
+        task: Task,
+        plan: &Plan,
+        group: Vec<Reader<'_>>,
+    ) -> Result<Vec<Outcome>> {
         let keys: Vec<&[u8]> = group.iter().map(|reader| reader.key).collect();
         let compared = if task == Task::Compare { &keys[..] } else { &[] };
         let originals = reading::finish(&mut self.source, group);
@@ -66,7 +73,10 @@ impl Worker<'_> {
         match task {
             Task::Copy | Task::CopyIfPresent => self.write(&keys, &mut values).await?,
             Task::Compare => self.compare(&mut values, copies),
-            Task::Add => self.add(&keys, &mut values).await?,
+            Task::Add => match &plan.recovery {
+                Some(recovery) => self.recover(recovery, &keys, &mut values).await?,
+                None => self.add(&keys, &mut values).await?,
+            },
             Task::Inspect => {}
         }
         let outcomes = values.into_iter().map(|value| match (value, task) {
@@ -168,15 +178,25 @@ impl Worker<'_> {
         }
     }
 
+    /// Writes each value under its temporary name, and verifies it.
+    pub(super) async fn stage(
+        &mut self,
+        names: &[&[u8]],
+        values: &mut [CheckedValue],
+    ) -> Result<()> {
+        self.write(names, values).await?;
+        let copies = reading::read(&mut self.target, names).await?;
+        self.compare(values, copies);
+        Ok(())
+    }
+
     /// Writes and verifies each value under a temporary name, then renames it with `RENAMENX`. This
     /// way, applications never see an incomplete key, and a key that they create in the meantime is
     /// preserved.
     async fn add(&mut self, keys: &[&[u8]], values: &mut [CheckedValue]) -> Result<()> {
         let names: Vec<Vec<u8>> = keys.iter().map(|key| [key, TEMP_SUFFIX].concat()).collect();
         let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
-        self.write(&names, values).await?;
-        let copies = reading::read(&mut self.target, &names).await?;
-        self.compare(values, copies);
+        self.stage(&names, values).await?;
         let mut pipeline = Pipeline::default();
         for ((name, key), value) in names.iter().zip(keys).zip(&*values) {
             if value.is_ok() {
@@ -191,13 +211,13 @@ impl Worker<'_> {
             match reply {
                 Reply::Integer(1) => {}
                 Reply::Error(message) => *value = Err(failed_at_target(&message)),
-                _ => *value = Err(Outcome::Done(None)),
+                _ => *value = Err(Outcome::Recovered(Effect::EXISTS)),
             }
         }
         Ok(())
     }
 }
 
-fn failed_at_target(message: &str) -> Outcome {
+pub(super) fn failed_at_target(message: &str) -> Outcome {
     Outcome::Failed(format!("the target replied: {message}"))
 }

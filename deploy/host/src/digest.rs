@@ -63,7 +63,7 @@ struct CacheEntry {
 
 /// Copies all bytes and returns their digest.
 pub fn copy(from: &mut dyn Read, to: &mut dyn Write) -> std::io::Result<String> {
-    let mut context = Context::new(&SHA256);
+    let mut context = begin();
     let mut buffer = vec![0; 256 << 10];
     loop {
         let count = from.read(&mut buffer)?;
@@ -73,6 +73,10 @@ pub fn copy(from: &mut dyn Read, to: &mut dyn Write) -> std::io::Result<String> 
         context.update(&buffer[..count]);
         to.write_all(&buffer[..count])?;
     }
+}
+
+pub fn begin() -> Context {
+    Context::new(&SHA256)
 }
 
 pub fn finish(context: Context) -> String {

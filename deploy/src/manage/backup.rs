@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::admin::Request;
 use api::backup::BackupFacts;
+use api::format::sanitize_word;
 use api::messages::{Verb, message};
 use api::status::NodeStatus;
 use paxos_host::protocol::Downloaded;
@@ -58,6 +59,11 @@ pub async fn take(
     }
     progress.warn(warnings);
     let state = cluster_state::read(fleet).await;
+    for (member, report) in &state.hosts {
+        if let Some(status) = report.status() {
+            ensure_same_name(inventory, member, &status.cluster, action)?;
+        }
+    }
     let Some((leader, status)) = state.leader() else {
         let error = state.no_leader(action);
         return Err(match crashes::advice(inventory, &all_facts) {
@@ -101,6 +107,26 @@ pub async fn take(
     }
 }
 
+/// Fails if the cluster that a host reports is not the inventory's.
+pub(super) fn ensure_same_name(
+    inventory: &hosts::Inventory,
+    member: &Member,
+    reported: &str,
+    action: &str,
+) -> Result<()> {
+    let (expected, reported) = (&inventory.cluster.name, sanitize_word(reported));
+    if *expected == reported {
+        return Ok(());
+    }
+    Err(member
+        .session
+        .error(Kind::Guard, action)
+        .because(format!(
+            "the host runs the cluster {reported:.64}, but the inventory describes {expected}"
+        ))
+        .hint("check that you selected the right inventory, and that its addresses are current"))
+}
+
 /// Returns the first host whose node installation has not been modified since `up` created it.
 /// Warns about each host that it skips.
 fn first_unmodified<'a>(
@@ -133,7 +159,7 @@ pub(crate) fn snapshot_metadata(
 /// Returns the first log slot that is not yet chosen. All acknowledged writes are in lower slots. A
 /// new leader does not yet know which entries are chosen, so this first waits until it is serving
 /// requests.
-async fn first_unchosen_slot(leader: &Member, action: &str) -> Result<u64> {
+pub(super) async fn first_unchosen_slot(leader: &Member, action: &str) -> Result<u64> {
     let error = |kind| leader.session.error(kind, action);
     let poll = Poll::within(READY_TIMEOUT, POLL_INTERVAL);
     loop {

@@ -2,8 +2,7 @@
 //! ever holds the backup's own users, so an interrupted restore cannot leave them in effect.
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::format::{pluralize, sanitize_text};
@@ -20,7 +19,7 @@ use deploy::remote::fleet::Fleet;
 
 use super::Restore;
 use crate::error::{Error, Kind, Result, file_error};
-use crate::files::backup_users;
+use crate::files::{backup_input, backup_users};
 use crate::job::{self, Context};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -170,8 +169,7 @@ async fn write_copy(
     let copy = copy.or_else(|_| tempfile::tempfile()).map_err(file_error("copy", backup))?;
     let out = copy.try_clone().map_err(file_error("copy", backup))?;
     backup_users::replace(binary, backup, users, out).await?;
-    let path = PathBuf::from(format!("/proc/self/fd/{}", copy.as_raw_fd()));
-    Ok((BackupFile::open(&path)?, copy))
+    Ok((BackupFile::open(&backup_input::path_of(&copy))?, copy))
 }
 
 fn describe(users: &RestoredUsers, in_backup: &StoredUsers) -> String {

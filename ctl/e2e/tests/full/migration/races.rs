@@ -67,6 +67,7 @@ impl Pair {
             database: None,
         };
         let plan = Plan {
+            recovery: None,
             source: endpoint(&source),
             target: endpoint(&target),
             pattern: None,

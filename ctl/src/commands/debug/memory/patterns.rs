@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use api::format::printable;
+
 /// More distinct parts than this after one prefix are values, not names.
 const VARIANTS_MAX: usize = 64;
 /// A variant keeps its name if it has at least this share of its prefix's bytes.
@@ -171,21 +173,6 @@ fn common_start(a: &str, b: &str) -> String {
     let common =
         split_delimiter(a).0.chars().zip(b.chars()).take_while(|(a, b)| a == b && *a != '*');
     common.map(|(c, _)| c).collect()
-}
-
-/// Escapes all bytes except printable ASCII, letters and digits, because key names are untrusted.
-pub(super) fn printable(name: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in name.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c.is_alphanumeric() {
-                true => text.push(c),
-                false => text += &c.to_string().as_bytes().escape_ascii().to_string(),
-            }
-        }
-        text += &chunk.invalid().escape_ascii().to_string();
-    }
-    text
 }
 
 fn wildcard_for(part: &str) -> String {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::patterns::{Patterns, Sums, printable};
+use api::format::printable;
+
+use super::patterns::{Patterns, Sums};
 
 /// Maximum standard error of a sample's total, as a fraction of that total. It also bounds the
 /// error of each pattern's share.

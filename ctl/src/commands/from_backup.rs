@@ -1,4 +1,4 @@
-//! `paxosctl run --from`: starts the local nodes from a backup.
+//! Starts local nodes from a backup, for `paxosctl run --from` and `paxosctl import FILE`.
 //!
 //! A backup holds production data, so this cluster differs from other local ones. Its files are in
 //! a [`PrivateDir`], its peers use TLS, and its only user has a new password that other `paxosctl`
@@ -8,6 +8,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
+use api::backup::BackupFacts;
 use api::users::{ALL_PERMISSIONS, StoredUser, StoredUsers};
 use config::{ClientSecurity, PeerSecurity};
 use deploy::artifacts::release;
@@ -17,6 +18,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 
 use crate::cluster::{self, discovery};
 use crate::error::{Result, file_error, internal};
+use crate::files::backup_input::{Input, Spool};
 use crate::files::{self, backup_file, backup_users};
 use crate::job::Context;
 use crate::local::Spec;
@@ -30,17 +32,22 @@ const NODE_BYTES: u64 = 8 * SEGMENT_BYTES;
 pub(super) struct OpenBackup {
     /// The timeout for the nodes to load the backup: one second per MiB.
     pub(super) load_timeout: Duration,
+    pub(super) facts: BackupFacts,
+    pub(super) password: String,
     _dir: PrivateDir,
 }
 
 /// Verifies the backup, prints a summary of it, and changes `spec` to serve it. The cluster's files
 /// exist until the result is dropped.
 pub(super) async fn open(file: &Path, spec: &mut Spec, context: &Context) -> Result<OpenBackup> {
-    let bytes = file.metadata().map_err(file_error("read the backup", file))?.len();
+    let input = Input::open(file, Spool::Memory).await?;
     let releases = release::find(&Binary::File(spec.binary.clone()))?;
-    if let Some(found) = backup_file::check_for_restore(&releases, file).await? {
-        context.ui.say(format!("the backup is intact: {}", backup_file::describe(&found.facts)));
-    }
+    let found = backup_file::check_for_restore(&releases, &input).await?;
+    let facts = found
+        .ok_or_else(|| file_error("run", &spec.binary)("it is built for another architecture"))?
+        .facts;
+    context.ui.say(format!("the backup is intact: {}", backup_file::describe(&facts)));
+    let bytes = input.bytes;
     // A core dump of the gateway, or of a node, would write the data to disk.
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
         .map_err(internal("disable core dumps"))?;
@@ -52,8 +59,7 @@ pub(super) async fn open(file: &Path, spec: &mut Spec, context: &Context) -> Res
     spec.behaviour.segment_bytes = spec.behaviour.segment_bytes.min(SEGMENT_BYTES);
 
     let password = cluster::random_hex(32)?;
-    let password_file = spec.dir.join(discovery::PASSWORD_FILE);
-    files::write_atomically(&password_file, &password)?;
+    files::write_atomically(&spec.dir.join(discovery::PASSWORD_FILE), &password)?;
     let passwords = [(1, digest::of_bytes(password.as_bytes()))].into();
     let user = StoredUser { rules: ALL_PERMISSIONS.to_owned(), passwords };
     let users = StoredUsers { revision: 1, users: [(discovery::USER.to_owned(), user)].into() };
@@ -61,13 +67,7 @@ pub(super) async fn open(file: &Path, spec: &mut Spec, context: &Context) -> Res
     let out = File::create_new(&copy).map_err(file_error("write", &copy))?;
     // `--binary` may name a release that is too old to replace the users.
     let binary = release::default_binary().unwrap_or_else(|_| spec.binary.clone());
-    backup_users::replace(&binary, file, &users, out).await?;
+    backup_users::replace(&binary, &input.path, &users, out).await?;
     spec.backup = Some(copy);
-
-    context.ui.say(format!(
-        "the data stays in memory, and needs a password. Your `paxosctl` commands find it \
-         themselves. For redis-cli: export REDISCLI_AUTH=$(cat {})",
-        deploy::remote::ssh::quote_path(&password_file)
-    ));
-    Ok(OpenBackup { load_timeout: Duration::from_secs(bytes >> 20), _dir: dir })
+    Ok(OpenBackup { load_timeout: Duration::from_secs(bytes >> 20), facts, password, _dir: dir })
 }

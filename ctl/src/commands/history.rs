@@ -1,0 +1,240 @@
+pub(super) mod past;
+pub(super) mod replay;
+pub(super) mod time;
+
+use std::fmt::Write as _;
+
+use api::format::{group_digits, pluralize};
+use api::history::{Filter, Key, Point, Query, Request, Write};
+use deploy::manage::history::Start;
+use serde_json::json;
+
+use self::replay::{Ending, Replayer, Source, count_until, describe};
+use crate::cli::Format;
+use crate::cluster;
+use crate::error::{Error, Kind, Result};
+use crate::job::Context;
+
+/// The number of keys that the table names for one write, unless it is wide.
+const KEYS_MAX: u64 = 10;
+/// The number of characters that the table shows of one command's arguments, unless it is wide.
+const VALUES_CHARS_MAX: usize = 200;
+
+/// List past writes: who changed or removed a key, and when.
+///
+/// Each line is a key that a command, a transaction, a script or an expiry changed, oldest first.
+/// Requests that changed nothing are not listed. The table names up to 10 keys per write; `-o wide`
+/// and `-o json` name all of them.
+///
+/// To undo a write, pass its position to `paxosctl backup --before`, and the resulting file to
+/// `paxosctl import`.
+///
+/// The command replays the log on this machine, which needs enough memory for the cluster's data.
+/// It also works while the cluster is down.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Start at this local time, such as `14:05` or `'2026-12-21 14:05'`, or this long ago, such as
+    /// `2h` [default: as far back as the history reaches].
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    since: Option<u64>,
+    /// Stop at this time [default: now].
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    until: Option<u64>,
+    /// Only keys that match this pattern, as in `SCAN MATCH`. Can be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    key: Vec<String>,
+    /// Only writes by these users.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    user: Vec<String>,
+    /// Only these commands, and the transactions and scripts that executed one of them.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    command: Vec<String>,
+    /// Only keys that were removed or have expired. That includes a list whose last element was
+    /// popped.
+    #[arg(long)]
+    removed: bool,
+    /// Also show each command's arguments, which include the values.
+    #[arg(long)]
+    values: bool,
+    #[command(flatten)]
+    source: Source,
+}
+
+pub async fn run(args: Args, context: &Context) -> Result<()> {
+    cluster::ensure_no_selection(context, "all nodes have the same history")?;
+    if args.since.zip(args.until).is_some_and(|(since, until)| since > until) {
+        return Err(Error::usage("--since is later than --until"));
+    }
+    let inventory = cluster::load_inventory(context)?;
+    let fleet = cluster::connect_all(context, &inventory).await;
+    let replayer = Replayer::open(&inventory, &fleet, &args.source, context).await?;
+    let is_abridged = context.global.output == Format::Table;
+    let query = Query::List(Filter {
+        since_ms: args.since.unwrap_or(0),
+        until_ms: args.until,
+        users: args.user,
+        commands: args.command.iter().map(|name| name.replace(' ', "|")).collect(),
+        patterns: args.key,
+        only_removed: args.removed,
+        with_values: args.values,
+        keys_max: if is_abridged { KEYS_MAX } else { u64::MAX },
+    });
+    let mut table = Table { context, is_abridged, count: 0, last: None };
+    let Searched { first, gaps } =
+        search(&replayer, &query, args.since.unwrap_or(0), &mut table).await?;
+
+    context.ui.clear_progress();
+    let since = time::format(first.base.time_ms.max(args.since.unwrap_or(0)));
+    if args.since.is_some_and(|since_ms| since_ms < first.base.time_ms) {
+        context.ui.warn(format!("the history reaches back only to {since}"));
+    }
+    if replayer.history.present.is_none() && args.source.replaced.is_none() {
+        context.ui.warn("the cluster has no leader, so its very last writes may be missing");
+    }
+    if !context.print_result(
+        json!({ "writes": table.count, "since": since, "is_complete": gaps.is_empty() }),
+    ) {
+        context.ui.say(format!("found {} since {since}", pluralize(table.count, "write")));
+        if table.count > 0 {
+            let replaced = args.source.replaced.map(|number| format!(" --replaced={number}"));
+            let backup = format!("backup{} --before POSITION FILE", replaced.unwrap_or_default());
+            context
+                .ui
+                .say(format!("to save the state before a write: {} {backup}", context.ui.paxosctl));
+        }
+    }
+    if gaps.is_empty() {
+        return Ok(());
+    }
+    Err(gaps.into_iter().fold(Error::new(Kind::Partly, "the list is incomplete"), Error::because))
+}
+
+struct Searched<'a> {
+    /// The base from which the first replay started.
+    first: Start<'a>,
+    /// Describes each part of the log that no host has.
+    gaps: Vec<String>,
+}
+
+/// Replays the log from the last base before `since_ms`. After a gap, continues at the next base.
+async fn search<'a>(
+    replayer: &'a Replayer<'_>,
+    query: &Query,
+    since_ms: u64,
+    table: &mut Table<'_>,
+) -> Result<Searched<'a>> {
+    let history = &replayer.history;
+    let mut starts = history.starts();
+    let (mut first, mut gaps, mut gap_slot) = (None, Vec::new(), None);
+    while !starts.is_empty() {
+        // A base includes the writes at its own time, which may have to be listed.
+        let below =
+            starts[count_until(&starts, since_ms.saturating_sub(1)).saturating_sub(1)].base.below;
+        let start = starts.remove(starts.partition_point(|it| it.base.below <= below) - 1);
+        let ending = replayer.run(start, query, |writes| table.show(writes)).await?;
+        if let Ending::BadBase(error) = &ending {
+            replayer.warn(error);
+            continue;
+        }
+        first.get_or_insert(start);
+        if let Some(slot) = gap_slot.take().filter(|_| start.base.time_ms >= since_ms) {
+            gaps.push(format!("no host has the log from slot {slot} up to {}", describe(start)));
+        }
+        let Ending::EndOfLog(end, _) = ending else { break };
+        starts.retain(|later| later.base.below > end.next_slot);
+        let is_short = history.present.is_some() && end.next_slot < history.end_slot();
+        if is_short || !starts.is_empty() || !end.errors.is_empty() {
+            end.errors.iter().for_each(|error| replayer.warn(error));
+            gap_slot = Some(end.next_slot);
+        }
+    }
+    gaps.extend(gap_slot.map(|slot| format!("no host can supply the log from slot {slot} onward")));
+    let first = first.ok_or_else(|| Error::new(Kind::Remote, "no host has a readable history"))?;
+    Ok(Searched { first, gaps })
+}
+
+/// Prints the writes as they are found, so the columns have fixed widths.
+struct Table<'a> {
+    context: &'a Context,
+    is_abridged: bool,
+    count: usize,
+    /// The position of the last write, and whether it was an expiry.
+    last: Option<(Point, bool)>,
+}
+
+impl Table<'_> {
+    fn show(&mut self, writes: Vec<Write>) {
+        let mut text = String::new();
+        for write in writes {
+            if self.count == 0 && !self.context.is_json() {
+                row(&mut text, ["POSITION", "TIME", "USER", "COMMAND", "EFFECT", "DB", "KEY"]);
+            }
+            let id = Some((write.point, write.request.is_none()));
+            let is_new = std::mem::replace(&mut self.last, id) != id;
+            self.count += usize::from(is_new);
+            match self.context.is_json() {
+                true => self.context.ui.json(&as_json(&write)),
+                false => self.add_rows(&mut text, &write, is_new),
+            }
+        }
+        if !text.is_empty() {
+            self.context.ui.data(text);
+        }
+    }
+
+    fn add_rows(&self, text: &mut String, write: &Write, is_new: bool) {
+        let (position, time) = (write.point.to_string(), time::format(write.time_ms));
+        let (user, command) = match &write.request {
+            None => ("-", "(expiry)".to_owned()),
+            Some(Request { user, command, calls, .. }) if calls.is_empty() => {
+                (&**user, command.clone())
+            }
+            Some(Request { user, command, calls, .. }) => {
+                (&**user, format!("{command}({})", calls.join(",")))
+            }
+        };
+        let mut add = |effect: &str, db: &str, key: &str| {
+            row(text, [&position, &time, user, &command, effect, db, key]);
+        };
+        for Key { db, key, effect } in &write.keys {
+            add(&effect.to_string(), &db.to_string(), key);
+        }
+        match write.omitted_keys {
+            0 if write.keys.is_empty() => add("-", "-", "-"),
+            0 => {}
+            count => add("…", "…", &format!("and {} more keys", group_digits(count))),
+        }
+        for words in write.request.iter().filter(|_| is_new).flat_map(|it| &it.arguments) {
+            let line = Vec::from_iter(words.iter().map(|word| format!("\"{word}\""))).join(" ");
+            *text += &match self.is_abridged && line.chars().count() > VALUES_CHARS_MAX {
+                true => format!("    {line:.VALUES_CHARS_MAX$}…\n"),
+                false => format!("    {line}\n"),
+            };
+        }
+    }
+}
+
+fn row(text: &mut String, [position, time, user, command, effect, db, key]: [&str; 7]) {
+    // Writing to a `String` cannot fail.
+    let _ = writeln!(
+        text,
+        "{position:12}  {time:29}  {user:8}  {command:10}  {effect:9}  {db:2}  {key}"
+    );
+}
+
+fn as_json(write: &Write) -> serde_json::Value {
+    let request = write.request.as_ref();
+    let mut json = json!({
+        "event": "write",
+        "position": write.point.to_string(),
+        "time": time::format(write.time_ms),
+        "user": request.map(|it| &it.user),
+        "command": request.map(|it| &it.command),
+        "calls": request.map_or(&[][..], |it| &it.calls),
+        "keys": write.keys,
+    });
+    if let Some(request) = request.filter(|it| !it.arguments.is_empty()) {
+        json["arguments"] = json!(request.arguments);
+    }
+    json
+}
