@@ -78,10 +78,15 @@ pub fn store_version() -> u32 {
 /// claims to support.
 pub fn write_later_release(path: &Path, count: u32) -> u32 {
     let newest = store_version() + count;
+    write_release(path, newest);
+    newest
+}
+
+/// Writes a copy of the node binary to `path` that claims to support store versions up to `newest`.
+pub fn write_release(path: &Path, newest: u32) {
     let mut binary = std::fs::read(node_binary()).unwrap();
     let offset = Marker::find(&binary).unwrap();
     binary[offset..][..8].copy_from_slice([1, newest].map(u32::to_le_bytes).as_flattened());
     std::fs::write(path, binary).unwrap();
     std::fs::set_permissions(path, node_binary().metadata().unwrap().permissions()).unwrap();
-    newest
 }

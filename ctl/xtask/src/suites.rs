@@ -259,6 +259,7 @@ fn run_measurements(keys: u32, rounds: u32) -> Result<()> {
         "measures::",
         "failover::",
         "failover_dropped::",
+        "history::manual::",
         "leadership_transfer::",
         "exact_replies::",
         "tls::reconnects::",

@@ -1,7 +1,7 @@
 //! Tests `paxosctl run` from a user's point of view.
 
 mod faults;
-mod from_backup;
+pub(crate) mod from_backup;
 mod logs;
 mod other_terminal;
 

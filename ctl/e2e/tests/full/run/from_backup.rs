@@ -45,8 +45,8 @@ async fn home_with_backup() -> tempfile::TempDir {
     home
 }
 
-/// Starts `run --from`, and waits until it serves the backup. Returns its directory too.
-fn serve(home: &Path, port: u16) -> (ChildProcess, PathBuf) {
+/// Starts `run --from old.paxos`, and waits until it serves the backup. Returns its directory too.
+pub(crate) fn serve(home: &Path, port: u16) -> (ChildProcess, PathBuf) {
     let mut run = Command::new(paxosctl_binary());
     run.args(["run", "--from", "old.paxos", "--base-port", &port.to_string()]).current_dir(home);
     run.stdout(Stdio::null()).stderr(Stdio::piped());
