@@ -94,7 +94,7 @@ fn going_back_in_a_gigabyte_of_data_and_of_log() {
         flush = position(&cluster.writes("--since 20s --command flushall --key 7")[0]).to_owned();
     });
     measure(cluster, "backup --before", || {
-        cluster.backup("b", &format!("--before {flush}")).expect(0).prints("1 000 001 keys");
+        cluster.backup("b", &format!("--before {flush}")).expect(0).prints("1000001 keys");
     });
     measure(cluster, "import of 11 keys", || {
         cluster.ctl("import b --match 99999*").expect(0).prints("11 keys added");
