@@ -12,6 +12,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use api::format::pluralize;
 use api::history::Index;
 use config::NodeConfig;
 use journal::{Cursor, RealDisk};
@@ -113,5 +114,7 @@ fn find_replaced(data_dir: &Path, number: usize) -> Result<PathBuf> {
     // The names end with a timestamp.
     dirs.sort();
     let found = dirs.iter().rev().nth(number.saturating_sub(1)).cloned();
-    found.with_context(|| format!("the number of directories with replaced data is {}", dirs.len()))
+    found.with_context(|| {
+        format!("this host has the data of {}", pluralize(dirs.len(), "replaced cluster"))
+    })
 }

@@ -63,7 +63,7 @@ pub struct Index {
 pub struct Base {
     /// The first slot to replay.
     pub below: u64,
-    /// The time of the last write, or of the first log entry if the store is empty.
+    /// The time of the last write, or of the first log entry if this is the cluster's first state.
     pub time_ms: u64,
 }
 

@@ -15,6 +15,8 @@ use crate::cluster;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
+const REPLACED_HINT: &str =
+    "If the cluster was restored then, --replaced reads the previous one's history";
 /// The number of keys that the table names for one write, unless it is wide.
 const KEYS_MAX: u64 = 10;
 /// The number of characters that the table shows of one command's arguments, unless it is wide.
@@ -86,7 +88,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     context.ui.clear_progress();
     let since = time::format(first.base.time_ms.max(args.since.unwrap_or(0)));
     if args.since.is_some_and(|since_ms| since_ms < first.base.time_ms) {
-        context.ui.warn(format!("the history reaches back only to {since}"));
+        context.ui.warn(format!("the history reaches back only to {since}. {REPLACED_HINT}"));
     }
     if replayer.history.present.is_none() && args.source.replaced.is_none() {
         context.ui.warn("the cluster has no leader, so its very last writes may be missing");

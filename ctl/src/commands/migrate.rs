@@ -184,6 +184,9 @@ async fn open_cluster(
     // or a firewall. In those cases, the gateway would just wait without reporting an error.
     cluster.execute(&["DBSIZE".to_owned()]).await?;
     let Cluster { inventory, target } = cluster;
+    if backup::is_file(options.url.as_ref()) {
+        backup::ensure_same_name(&inventory, context).await?;
+    }
     let routes = target.nodes.iter().map(|node| (node.clone(), target.route(node).to_owned()));
     let options = gateway::Options {
         routes: Some(routes.collect()),

@@ -6,7 +6,7 @@
 //! a queue since.
 //!
 //! For a merge, that script renames the missing elements to a second temporary key. Another script
-//! moves them from there in small steps, and any later run completes that.
+//! moves them from there in small steps, and a later merge of that key completes that.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -16,7 +16,7 @@ use redis_client::resp::Reply;
 use crate::migration::conditions::Conditions;
 use crate::migration::copier::{Copier, Listing};
 use crate::migration::error::{Error, Result, Side};
-use crate::migration::ledger::{Outcome, Task};
+use crate::migration::ledger::{Key, Outcome, Task};
 use crate::migration::pipeline::{Pipeline, arg};
 use crate::migration::plan::{
     Conflict, Effect, Operator, Plan, Recovery, Summary, unless_cancelled,
@@ -33,6 +33,7 @@ const DRAIN: &[u8] = include_bytes!("recovery/drain.lua");
 const PREFIX: &str = "paxosctl:import:";
 /// How long the receipts outlive the last recovered key, in seconds.
 const RECEIPTS_TTL: &[u8] = b"86400";
+const RETYPED: Effect = Effect::Skipped("it changed its type in the cluster during the merge");
 const NAME_IS_TAKEN: Effect =
     Effect::Skipped("it exists in the cluster, and so does the name of its copy");
 
@@ -72,10 +73,16 @@ async fn recover_all(plan: &Plan, recovery: &Recovery, operator: &dyn Operator) 
     source.retain(|key| !key.name.starts_with(PREFIX.as_bytes()));
 
     let databases = BTreeSet::from_iter(source.iter().map(|key| key.db));
-    let mut conflict_count = 0;
+    let (mut conflict_count, mut unfinished) = (0, Vec::new());
     for &db in &databases {
         let receipts = read_receipts(&mut copier.connections().target, db, recovery).await?;
+        let merging = list_merging(&mut copier.connections().target, recovery).await?;
         for key in source.extract_if(.., |key| key.db == db) {
+            if merging.contains(&*key.name) {
+                conflict_count += 1;
+                unfinished.push(key);
+                continue;
+            }
             let is_copied = matches!(recovery.conflict, Conflict::CopyAs(_))
                 && receipts.contains(&recovery.other_name(&key.name)[..]);
             if is_copied || receipts.contains(&*key.name) {
@@ -94,7 +101,13 @@ async fn recover_all(plan: &Plan, recovery: &Recovery, operator: &dyn Operator) 
             return Err(Error::Declined);
         }
         for db in databases {
-            finish_earlier_runs(&mut copier.connections().target, db, recovery).await?;
+            remove_staged(&mut copier.connections().target, db, recovery).await?;
+        }
+    }
+    for key in unfinished {
+        match resume(&mut copier.connections().target, recovery, &key).await? {
+            Some(effect) => copier.ledger.add_recovered(key, effect),
+            None => copier.ledger.assign(key, Task::Add),
         }
     }
     copier.run_round(Some(if recovery.is_dry_run { "reading" } else { "copying" })).await?;
@@ -123,22 +136,62 @@ async fn read_receipts(
     })
 }
 
-/// Completes the merges of interrupted runs, and removes their other temporary keys.
-async fn finish_earlier_runs(target: &mut Server<'_>, db: u32, recovery: &Recovery) -> Result<()> {
-    target.select(db).await?;
-    let (mut merging, mut removals) = (Vec::new(), Pipeline::default());
-    let (pattern, prefix) = (format!("{}:*", recovery.receipts_key()), recovery.merging_prefix());
-    let mut sort = |name: &[u8]| match name.strip_prefix(prefix.as_bytes()) {
-        Some(key) => merging.push(key.to_vec()),
-        None => removals.push(&[b"UNLINK", name]),
-    };
-    target.scan(&["MATCH", &pattern], &mut sort).await?;
-    target.call(&removals).await?;
-    drain(target, recovery, merging.iter().map(Vec::as_slice).collect()).await
+/// Returns the keys of the selected database whose merge an earlier run has not finished.
+async fn list_merging(target: &mut Server<'_>, recovery: &Recovery) -> Result<HashSet<Vec<u8>>> {
+    let (prefix, mut keys) = (recovery.merging_prefix(), HashSet::new());
+    let mut add =
+        |name: &[u8]| keys.extend(name.strip_prefix(prefix.as_bytes()).map(<[u8]>::to_vec));
+    target.scan(&["MATCH", &format!("{prefix}*")], &mut add).await?;
+    Ok(keys)
 }
 
-/// Moves all elements that wait to be merged into these keys.
-async fn drain(target: &mut Server<'_>, recovery: &Recovery, mut keys: Vec<&[u8]>) -> Result<()> {
+/// Removes the keys that interrupted runs were still building.
+async fn remove_staged(target: &mut Server<'_>, db: u32, recovery: &Recovery) -> Result<()> {
+    target.select(db).await?;
+    let (mut removals, prefix) = (Pipeline::default(), recovery.merging_prefix());
+    let mut add = |name: &[u8]| {
+        if !name.starts_with(prefix.as_bytes()) {
+            removals.push(&[b"UNLINK", name]);
+        }
+    };
+    target.scan(&["MATCH", &format!("{}:*", recovery.receipts_key())], &mut add).await?;
+    target.call(&removals).await.map(drop)
+}
+
+/// Deals with an unfinished merge. Returns `None` if it is abandoned, because this run recovers the
+/// whole key in another way.
+async fn resume(target: &mut Server<'_>, recovery: &Recovery, key: &Key) -> Result<Option<Effect>> {
+    target.select(key.db).await?;
+    let waiting = [recovery.merging_prefix().as_bytes(), &key.name].concat();
+    match recovery.conflict {
+        Conflict::Keep => Ok(Some(Effect::Skipped("an earlier run has merged only a part of it"))),
+        Conflict::Merge => {
+            let read = reading::read(target, &[&waiting]).await?.remove(0);
+            let rest = read.map_err(|message| Error::ErrorReply(Side::Target, message))?;
+            let keys = if recovery.is_dry_run { Vec::new() } else { vec![&*key.name] };
+            let is_retyped = !drain(target, recovery, keys).await?.is_empty();
+            Ok(Some(if is_retyped { RETYPED } else { merge::all_of(&rest.content) }))
+        }
+        Conflict::Replace | Conflict::CopyAs(_) => {
+            if !recovery.is_dry_run {
+                let mut pipeline = Pipeline::default();
+                pipeline.push(&[b"SREM", recovery.receipts_key().as_bytes(), &key.name]);
+                pipeline.push(&[b"UNLINK", &waiting]);
+                target.call(&pipeline).await?;
+            }
+            Ok(None)
+        }
+    }
+}
+
+/// Moves all elements that wait to be merged into these keys. Returns the keys that have changed
+/// their type meanwhile.
+async fn drain<'k>(
+    target: &mut Server<'_>,
+    recovery: &Recovery,
+    mut keys: Vec<&'k [u8]>,
+) -> Result<Vec<&'k [u8]>> {
+    let mut retyped = Vec::new();
     let prefix = recovery.merging_prefix();
     while !keys.is_empty() {
         let mut pipeline = Pipeline::default();
@@ -148,12 +201,14 @@ async fn drain(target: &mut Server<'_>, recovery: &Recovery, mut keys: Vec<&[u8]
         for (key, reply) in std::mem::take(&mut keys).into_iter().zip(target.call(&pipeline).await?)
         {
             let key_error = |reason| Error::Differs { key: api::format::printable(key), reason };
-            if replies::integer(reply).map_err(key_error)? > 0 {
-                keys.push(key);
+            match replies::integer(reply).map_err(key_error)? {
+                0 => {}
+                1 => keys.push(key),
+                _ => retyped.push(key),
             }
         }
     }
-    Ok(())
+    Ok(retyped)
 }
 
 impl Worker<'_> {
@@ -264,7 +319,7 @@ impl Worker<'_> {
 
         let mut merging = Vec::new();
         let published =
-            keys.iter().zip(values).zip(predicted).filter(|((_, value), _)| value.is_ok());
+            keys.iter().zip(&mut *values).zip(predicted).filter(|((_, value), _)| value.is_ok());
         for (((key, value), predicted), result) in published.zip(results) {
             let effect = match &result[..] {
                 b"added" if matches!(predicted, Effect::Merged { .. }) => *predicted,
@@ -287,6 +342,10 @@ impl Worker<'_> {
             };
             *value = Err(Outcome::Recovered(effect));
         }
-        drain(&mut self.target, recovery, merging).await
+        let retyped = drain(&mut self.target, recovery, merging).await?;
+        for (_, value) in keys.iter().zip(values).filter(|(key, _)| retyped.contains(key)) {
+            *value = Err(Outcome::Recovered(RETYPED));
+        }
+        Ok(())
     }
 }

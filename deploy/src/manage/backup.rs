@@ -13,7 +13,7 @@ use tokio::io::AsyncWrite;
 
 use crate::discovery::facts::{self, AllFacts, Facts};
 use crate::discovery::{cluster_state, crashes};
-use crate::error::{Kind, Result};
+use crate::error::{Error, Kind, Result};
 use crate::manage::admin;
 use crate::poll::Poll;
 use crate::progress::Progress;
@@ -61,7 +61,7 @@ pub async fn take(
     let state = cluster_state::read(fleet).await;
     for (member, report) in &state.hosts {
         if let Some(status) = report.status() {
-            ensure_same_name(inventory, member, &status.cluster, action)?;
+            ensure_same_name(inventory, &member.host.name, &status.cluster, action)?;
         }
     }
     let Some((leader, status)) = state.leader() else {
@@ -108,9 +108,9 @@ pub async fn take(
 }
 
 /// Fails if the cluster that a host reports is not the inventory's.
-pub(super) fn ensure_same_name(
+pub fn ensure_same_name(
     inventory: &hosts::Inventory,
-    member: &Member,
+    host: &str,
     reported: &str,
     action: &str,
 ) -> Result<()> {
@@ -118,9 +118,8 @@ pub(super) fn ensure_same_name(
     if *expected == reported {
         return Ok(());
     }
-    Err(member
-        .session
-        .error(Kind::Guard, action)
+    Err(Error::new(Kind::Guard, format!("cannot {action}"))
+        .on(host)
         .because(format!(
             "the host runs the cluster {reported:.64}, but the inventory describes {expected}"
         ))

@@ -65,7 +65,7 @@ impl History {
         let (mut hosts, mut errors) = fleet.gather(index).await;
         errors.extend(fleet.unreachable.clone());
         for (member, index) in &hosts {
-            ensure_same_name(inventory, member, &index.cluster, ACTION)?;
+            ensure_same_name(inventory, &member.host.name, &index.cluster, ACTION)?;
         }
         // A host may have joined this cluster recently, or have set aside another one's data.
         let uuids = Vec::from_iter(hosts.iter().map(|(_, index)| index.cluster_uuid.clone()));
@@ -76,7 +76,12 @@ impl History {
             errors.push(member.session.error(Kind::Guard, ACTION).because(cause));
         }
         if hosts.is_empty() {
-            let hint = "the history needs a node of release 0.5 or later on a reachable host";
+            let hint = match replaced {
+                Some(_) => {
+                    "--replaced reads the data that `restore --set-aside` or `recover` has kept"
+                }
+                None => "the history needs a node of release 0.5 or later on a reachable host",
+            };
             return Err(Error::merge(errors).expect_err("each host has an error").and_hint(hint));
         }
         progress.warn(errors.iter().map(Error::message).collect());

@@ -7,7 +7,7 @@ use deploy::manage::history::{LogEnd, Sink, Start};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 
 use super::replay::{Backup, Ending, Replayer, count_until, describe, exit_error};
-use super::time;
+use super::{REPLACED_HINT, time};
 use crate::error::{Error, Kind, Result, internal};
 
 #[derive(Clone, Copy)]
@@ -60,7 +60,9 @@ pub async fn write(replayer: &Replayer<'_>, past: Past, out: Sink<'_>) -> Result
         _ => "none of the snapshots before it can be read",
     };
     Err(failure.because(cause).hint(match starts.get(count) {
-        Some(first) => format!("points from {} onward can be rebuilt", describe(*first)),
+        Some(first) => {
+            format!("points from {} onward can be rebuilt. {REPLACED_HINT}", describe(*first))
+        }
         None => "use an ordinary backup".to_owned(),
     }))
 }

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use api::format::{pluralize, printable, sanitize_text};
 use deploy::artifacts::release::default_binary;
+use hosts::Inventory;
 use serde_json::{Value, json};
 
 use super::operator::Terminal;
 use super::{Options, errors, open_cluster};
 use crate::cluster::{self, discovery};
 use crate::commands::from_backup::{self, OpenBackup};
+use crate::commands::status::StatusReader;
 use crate::error::{Error, Result};
 use crate::job::Context;
 use crate::local::{LocalCluster, Spec, ports};
@@ -91,6 +93,21 @@ pub(super) async fn import(
     Ok(())
 }
 
+/// Fails if a node says that it belongs to another cluster than the inventory's.
+pub(super) async fn ensure_same_name(inventory: &Inventory, context: &Context) -> Result<()> {
+    let with_ssh = !cluster::is_run_dir(&context.global);
+    let samples = StatusReader::new(inventory, with_ssh).await.samples().await;
+    let mut statuses = samples.iter().flat_map(|sample| &sample.outcome).map(|it| &it.status);
+    statuses.try_for_each(|it| {
+        deploy::manage::backup::ensure_same_name(
+            inventory,
+            &it.name,
+            &it.cluster,
+            "import the backup",
+        )
+    })
+}
+
 /// Starts a node that serves the backup.
 async fn serve(file: &Path, context: &Context) -> Result<(LocalCluster, OpenBackup)> {
     let mut spec = Spec::new(1, Path::new("."), default_binary()?);
@@ -138,9 +155,15 @@ fn show_summary(summary: &Summary, recovery: &Recovery, context: &Context) {
             _ => "for a skipped key, run the command again with --replace or --copy-as SUFFIX",
         });
     }
+    if let Conflict::CopyAs(suffix) = &recovery.conflict
+        && has(|it| it == Effect::Copied)
+    {
+        context.ui.hint(format!("the name of each copy ends with {suffix}"));
+    }
     if has(|it| it == Effect::Repeated) {
         context.ui.hint(format!(
-            "to recover the same keys a second time, first delete the key {} in their database",
+            "to recover them again, first delete the key {} in their database. Jobs that workers \
+             have taken since then run twice",
             recovery.receipts_key()
         ));
     }

@@ -1,5 +1,5 @@
 -- Moves some elements from KEYS[1] into KEYS[2], without changing any that it has. Returns 1 if more
--- remain. A moved element no longer exists in KEYS[1], so no run can add it twice.
+-- remain, and 2 if KEYS[2] has another type. A moved element leaves KEYS[1], so no run adds it twice.
 local from, to = KEYS[1], KEYS[2]
 local from_type, to_type = redis.call('TYPE', from).ok, redis.call('TYPE', to).ok
 if from_type == 'none' then
@@ -8,7 +8,7 @@ elseif to_type == 'none' then
   redis.call('RENAME', from, to)
   return 0
 elseif to_type ~= from_type then
-  return redis.error_reply('WRONGTYPE the key changed its type during the merge')
+  return 2
 end
 
 -- Each function moves one element, and returns its size.

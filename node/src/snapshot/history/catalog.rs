@@ -87,16 +87,27 @@ impl Catalog {
             let Some(below) = slot_of(name).or(slot_of_kept(name)) else { continue };
             let base = match known.get(&below) {
                 Some(base) => Some(*base),
+                None if self.is_restored(below) => read_base(snapshots, name)?
+                    .zip(first_entry_ms(journal))
+                    .map(|(base, time_ms)| Base { time_ms, ..base }),
                 None => read_base(snapshots, name)?,
             };
             let is_history = slot_of(name).is_none();
             self.bases.extend(base.map(|base| (below, Base { is_history, ..base })));
         }
         if self.segments.get(&1).is_some_and(|first| first.first_slot == Slot::FIRST) {
-            let base = known.get(&Slot::FIRST).copied().or_else(|| read_empty_base(journal));
+            let empty = |time_ms| Base { time_ms, bytes: 0, is_history: true };
+            let base =
+                known.get(&Slot::FIRST).copied().or_else(|| first_entry_ms(journal).map(empty));
             self.bases.extend(base.map(|base| (Slot::FIRST, base)));
         }
         Ok(())
+    }
+
+    /// Whether this base is the backup from which the cluster was restored. It has been the
+    /// cluster's state only since the first log entry, however old its last write is.
+    fn is_restored(&self, below: Slot) -> bool {
+        self.segments.get(&1).is_some_and(|first| first.first_slot == below)
     }
 
     /// Returns the segment from which to read the log after `slot`.
@@ -198,9 +209,9 @@ fn read_base(snapshots: &dyn Disk, name: &str) -> Result<Option<Base>> {
     }
 }
 
-/// Describes the empty store at the start of the log. Returns `None` until the log has an entry.
-fn read_empty_base(journal: &dyn Disk) -> Option<Base> {
-    let mut base = None;
+/// Returns the time of the first entry in the first segment, or `None` until there is one.
+fn first_entry_ms(journal: &dyn Disk) -> Option<u64> {
+    let mut time_ms = None;
     let read = journal::read_from(journal, Cursor::start_of(1), &mut |_, entry| {
         if let journal::Entry::Record { mut bytes, .. } = entry
             && let Ok(JournalRecord::Log(record)) = JournalRecord::decode(&mut bytes)
@@ -208,10 +219,10 @@ fn read_empty_base(journal: &dyn Disk) -> Option<Base> {
             && let Value::Batch { payload, .. } = value
             && let Ok(entry) = Entry::read(&payload)
         {
-            base = Some(Base { time_ms: entry.head.wall_time_ms(), bytes: 0, is_history: true });
+            time_ms = Some(entry.head.wall_time_ms());
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
     });
-    read.ok().and(base)
+    read.ok().and(time_ms)
 }

@@ -29,7 +29,12 @@ fn good_backup_is_read_from_any_pipe_and_errors_name_the_real_cause() {
     let text = fs::read_to_string(&cluster.inventory).unwrap();
     let name = format!("name = \"{}\"", cluster.site.lab.name());
     fs::write(&other, text.replace(&name, "name = \"staging\"")).unwrap();
-    for words in [&["backup", "b"][..], &["backup", "--at", "1s", "b"], &["history"]] {
+    for words in [
+        &["backup", "b"][..],
+        &["backup", "--at", "1s", "b"],
+        &["history"],
+        &["import", "good.paxos"],
+    ] {
         cluster.site.ctl(&other, words).expect(7).prints("staging").prints(cluster.site.lab.name());
     }
 

@@ -93,7 +93,13 @@ fn existing_keys_are_kept_replaced_merged_or_copied() {
     drop(import);
     let mut jobs: Vec<usize> = ask(redis, "RPOP jobs 100");
     jobs.reverse();
-    cluster.ctl("import jobs.paxos --merge").expect(0);
+    // On a fast machine, the merge may have finished before it was killed.
+    let missing = count + 1 - jobs.len() - ask::<usize>(redis, "LLEN jobs");
+    cluster.ctl("import jobs.paxos --merge --match other").expect(0);
+    for option in ["--dry-run", ""] {
+        let output = cluster.ctl(&format!("import jobs.paxos --merge {option}")).expect(0);
+        output.prints(if missing > 0 { "1 key merged" } else { "an earlier run" });
+    }
     let remaining: Vec<usize> = ask(redis, "LRANGE jobs 0 -1");
     assert!(remaining.into_iter().chain(jobs).eq(0..=count));
     assert_eq!(ask::<usize>(redis, "DBSIZE"), 2, "only the list and the receipts remain");

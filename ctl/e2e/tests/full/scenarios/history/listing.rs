@@ -46,9 +46,10 @@ fn history_names_each_removal_and_its_user_but_no_value() {
     // The history outlives the cluster, and a restore that replaces it.
     keys(&format!("--before {}", position(&flush)));
     cluster.ctl("stop --all --yes").expect(0);
-    assert_eq!(cluster.writes("--command flushall"), [flush.clone()]);
+    assert_eq!(cluster.writes("--command flushall"), std::slice::from_ref(&flush));
     cluster.ctl("restore b --set-aside --yes").expect(0);
     send(&mut cluster.connect("n1"), &["DEL g"]);
     assert_eq!(found(""), ["removed g"]);
+    cluster.backup("c", &format!("--at {}", flush["time"])).expect(7).prints("--replaced");
     assert_eq!(cluster.writes("--replaced --command flushall"), [flush]);
 }
