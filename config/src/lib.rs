@@ -22,6 +22,7 @@ mod read;
 pub mod reader;
 pub mod spanned;
 mod store_versions;
+pub mod text;
 pub mod time_sync;
 mod tls;
 pub mod validate;

@@ -58,7 +58,7 @@ impl Behaviour {
 }
 
 pub(crate) fn read_file(path: &Path) -> Result<String, Problems> {
-    std::fs::read_to_string(path).map_err(|error| {
+    crate::text::read(path).map_err(|error| {
         Problem::error(&NOWHERE, format!("cannot read {}: {error}", path.display())).into()
     })
 }

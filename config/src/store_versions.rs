@@ -2,15 +2,17 @@
 //! binary.
 //!
 //! `paxosctl` reads the marker because it cannot run a binary built for another architecture. The
-//! marker format must never change.
+//! marker may only get new fields at its end.
 
 use std::fmt;
 use std::mem::offset_of;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 const PREFIX: [u8; 24] = *b"\0paxos store versions:\0\xff";
 const TEST_HOOKS: [u8; 16] = *b"with test hooks\0";
+const RELEASE_BYTES: usize = 32;
 
 /// An inclusive range of store versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,13 +33,17 @@ pub struct Marker {
     suffix: [u8; 24],
     /// [`TEST_HOOKS`] in a debug build, otherwise zeros.
     test_hooks: [u8; 16],
+    /// The release's version number, padded with zeros. Releases up to 0.4.0 have only zeros.
+    release: [u8; RELEASE_BYTES],
 }
 
 impl Marker {
     pub const fn new(versions: StoreVersions, has_test_hooks: bool) -> Marker {
         let (oldest, newest) = (versions.oldest.to_le_bytes(), versions.newest.to_le_bytes());
         let test_hooks = if has_test_hooks { TEST_HOOKS } else { [0; 16] };
-        Marker { prefix: PREFIX, oldest, newest, suffix: PREFIX, test_hooks }
+        let (mut release, number) = ([0; RELEASE_BYTES], env!("CARGO_PKG_VERSION").as_bytes());
+        release.split_at_mut(number.len()).0.copy_from_slice(number);
+        Marker { prefix: PREFIX, oldest, newest, suffix: PREFIX, test_hooks, release }
     }
 
     pub fn versions(&self) -> StoreVersions {
@@ -50,6 +56,13 @@ impl Marker {
         let is_marker = |block: &[u8]| block[..24] == PREFIX && block[32..56] == PREFIX;
         let index = binary.chunks_exact(align_of::<Marker>()).position(is_marker)?;
         Some(index * align_of::<Marker>() + PREFIX.len())
+    }
+
+    /// Returns where a node binary has its version number, such as `0.5.0`.
+    pub fn find_release(binary: &[u8]) -> Option<Range<usize>> {
+        let start = Marker::find(binary)? - PREFIX.len() + offset_of!(Marker, release);
+        let length = binary[start..][..RELEASE_BYTES].iter().take_while(|byte| **byte != 0).count();
+        Some(start..start + length)
     }
 
     /// Returns whether a node binary was built with test hooks, which let environment variables

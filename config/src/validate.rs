@@ -102,14 +102,29 @@ pub fn duration(text: &str) -> Parsed<Duration> {
     }
 }
 
-/// Parses a size such as `512M` or `4G`. The units are powers of 1024, as in systemd.
+/// Parses a size such as `512M`, `4GiB` or `1.5 GiB`. The units are powers of 1024, as in systemd.
 pub fn size(text: &str) -> Parsed<u64> {
-    let unit_at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    /// A smaller number without a unit was probably not meant as bytes.
+    const BARE_BYTES_MIN: f64 = (4 << 20) as f64;
+    let unit_at = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (digits, unit) = text.split_at(unit_at);
-    let shift = ["", "K", "M", "G", "T"].iter().position(|known| *known == unit);
-    let bytes = digits.parse::<u64>().ok().zip(shift);
-    let bytes = bytes.and_then(|(number, shift)| number.checked_mul(1 << (10 * shift)));
-    bytes.filter(|bytes| *bytes > 0).ok_or("use a size such as \"512M\" or \"4G\"".to_owned())
+    let rule = "use a size such as \"512M\" or \"4GiB\"";
+    let number: f64 = digits.parse().map_err(|_| rule)?;
+    let unit = unit.trim().to_ascii_uppercase();
+    let (prefix, rest) = unit.split_at_checked(1).unwrap_or_default();
+    let power = ["K", "M", "G", "T"].iter().position(|known| *known == prefix);
+    let bytes = match (power, rest) {
+        (Some(power), "" | "I" | "IB") => number * 1024_f64.powi(power as i32 + 1),
+        (Some(_), "B") => {
+            return Err(format!("{unit} may be a power of 1000 or of 1024: write {prefix}iB"));
+        }
+        _ if unit.is_empty() && number < BARE_BYTES_MIN => {
+            return Err(format!("the number has no unit: {rule}"));
+        }
+        _ if unit.is_empty() || unit == "B" => number,
+        _ => return Err(rule.to_owned()),
+    };
+    if (1.0..u64::MAX as f64).contains(&bytes) { Ok(bytes as u64) } else { Err(rule.to_owned()) }
 }
 
 /// A network such as `10.0.0.0/8` or `fd00::/8`, or a single address.
@@ -195,9 +210,12 @@ mod tests {
 
     #[test]
     fn sizes_are_powers_of_1024() {
-        assert_eq!(size("4G"), Ok(4 << 30));
-        assert_eq!(size("1000"), Ok(1000));
-        for text in ["", "G", "0", "4g", "4GB", "99999999999T"] {
+        for text in ["4G", "4g", "4Gi", "4GiB", "4.0 GiB", "4096M", "4294967296"] {
+            assert_eq!(size(text), Ok(4 << 30), "{text}");
+        }
+        assert!(size("4096").unwrap_err().contains("no unit"));
+        assert!(size("4GB").unwrap_err().contains("write GiB"));
+        for text in ["", "G", "0", "0G", "4,5G", "4é", "-4G", "99999999999T"] {
             assert!(size(text).is_err(), "{text:?}");
         }
     }

@@ -19,7 +19,9 @@ fn default_preset_lists_every_default() {
     let text = PRESETS.iter().find(|(name, _)| *name == "default").unwrap().1;
     assert_eq!(preset("default").unwrap(), Behaviour::default());
     let written = text.parse::<toml::Table>().unwrap();
-    let known = toml::Table::try_from(Behaviour::default()).unwrap();
+    let mut known = toml::Table::try_from(Behaviour::default()).unwrap();
+    // This key is written only if it differs from its default.
+    known.insert("history_hours".into(), (Behaviour::default().history_hours as i64).into());
     assert_eq!(written, known, "presets/default.toml documents every key");
 }
 

@@ -9,6 +9,7 @@ use config::reader::Findings;
 use config::spanned::{Spanned, Value};
 use config::{PeerSecurity, Problem, Span, VOTERS_MAX};
 
+use crate::SshKeys;
 use crate::model::{ConfigChoice, Host, is_same_address};
 use crate::read::Draft;
 
@@ -51,7 +52,7 @@ impl<'a> HostWithSpans<'a> {
     }
 }
 
-pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
+pub(crate) fn check(draft: &Draft<'_>, keys: SshKeys, findings: &Findings) {
     let hosts = hosts_with_spans(draft);
     check_names_and_ids(&hosts, findings);
     check_ports(&hosts, findings);
@@ -64,7 +65,9 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
         check_voters(nodes, findings);
         check_spread(draft, findings);
     }
-    check_identity_files(&hosts, findings);
+    if keys == SshKeys::Checked {
+        check_identity_files(&hosts, findings);
+    }
     check_config(draft, findings);
 }
 

@@ -4,17 +4,14 @@
 use config::Span;
 use config::spanned::{self, Spanned};
 
+const REMOVED: &str = "# Removed from the cluster:\n";
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
     #[error("the inventory is not valid TOML")]
     Unreadable,
     #[error("cannot edit a JSON inventory: make the change in the tool that generates it")]
     Json,
-    #[error(
-        "cannot edit the inventory, because its hosts are inline tables: write each host as its \
-         own [[host]] table"
-    )]
-    Inline,
     #[error("there is no host {0}")]
     Missing(String),
 }
@@ -23,12 +20,15 @@ pub enum EditError {
 /// has been used.
 pub fn remove_host(text: &str, name: &str) -> Result<String, EditError> {
     let tree = read(text)?;
-    let host = find(text, &tree, name)?;
+    let host = find(&tree, name)?;
+    if text[host.span.clone()].starts_with('{') {
+        return Ok(remove_inline_table(text, &tree, &host.span));
+    }
     let (mut edited, mut start) = (String::new(), 0);
     for line in text.split_inclusive('\n') {
         let span = start..start + line.len();
         if span.contains(&host.span.start) {
-            edited += "# Removed from the cluster:\n";
+            edited += REMOVED;
         }
         edited += if has_text_in(host, &span) { "# " } else { "" };
         edited += line;
@@ -37,9 +37,32 @@ pub fn remove_host(text: &str, name: &str) -> Result<String, EditError> {
     Ok(edited)
 }
 
+/// Moves one element of `host = [...]` into a comment. Other hosts may be on the same line.
+fn remove_inline_table(text: &str, tree: &Spanned, table: &Span) -> String {
+    let list = tree.get("host").expect("the table is in this list");
+    let mut starts = list.items().iter().map(|item| item.span.start);
+    let next = starts.find(|start| *start > table.start).unwrap_or(list.span.end);
+    // Only spaces, comments and a comma can precede the next element.
+    let (mut gap, mut has_comma) = (String::new(), false);
+    for line in text[table.end..next].split_inclusive('\n') {
+        match line.trim_start().strip_prefix(',').filter(|_| !has_comma) {
+            Some(rest) => (gap, has_comma) = (gap + rest, true),
+            None => gap += line,
+        }
+    }
+    let line_start = text[..table.start].rfind('\n').map_or(0, |at| at + 1);
+    let rest = format!("{}{gap}{}", &text[line_start..table.start], &text[next..]);
+    let rest = match rest.split_once('\n') {
+        Some((line, later)) if line.trim().is_empty() => later,
+        _ => &rest,
+    };
+    let comment: String = text[table.clone()].lines().map(|line| format!("# {line}\n")).collect();
+    format!("{}{REMOVED}{comment}{rest}", &text[..line_start])
+}
+
 pub fn set_id(text: &str, name: &str, id: u32) -> Result<String, EditError> {
     let tree = read(text)?;
-    let span = &find(text, &tree, name)?.get("id").ok_or(EditError::Unreadable)?.span;
+    let span = &find(&tree, name)?.get("id").ok_or(EditError::Unreadable)?.span;
     Ok(format!("{}{id}{}", &text[..span.start], &text[span.end..]))
 }
 
@@ -57,12 +80,8 @@ fn read(text: &str) -> Result<Spanned, EditError> {
     spanned::parse(text).map_err(|_| EditError::Unreadable)
 }
 
-/// Returns the `[[host]]` table with this name. Fails if a host is written as an inline table.
-fn find<'t>(text: &str, tree: &'t Spanned, name: &str) -> Result<&'t Spanned, EditError> {
+fn find<'t>(tree: &'t Spanned, name: &str) -> Result<&'t Spanned, EditError> {
     let tables = tree.get("host").map_or(&[][..], Spanned::items);
-    if tables.iter().any(|table| !text[table.span.clone()].starts_with("[[")) {
-        return Err(EditError::Inline);
-    }
     let has_name = |table: &&Spanned| table.get("name").and_then(Spanned::as_str) == Some(name);
     tables.iter().find(has_name).ok_or_else(|| EditError::Missing(name.to_owned()))
 }
@@ -88,7 +107,25 @@ mod tests {
     #[test]
     fn inventory_that_cannot_be_edited_is_rejected() {
         assert_eq!(remove_host("a = [", "a"), Err(EditError::Unreadable));
-        assert_eq!(remove_host("host = [{ name = 'a' }]", "a"), Err(EditError::Inline));
+    }
+
+    #[test]
+    fn inline_table_is_removed_in_any_layout() {
+        let readme = "host = [\n  { name = 'a', id = 1 },\n  { name = 'b', id = 2 },\n]\n";
+        assert_eq!(
+            remove_host(&set_id(readme, "b", 7).unwrap(), "a").unwrap(),
+            "host = [\n# Removed from the cluster:\n# { name = 'a', id = 1 }\n  { name = 'b', id = 7 },\n]\n"
+        );
+        for text in [
+            "host = [{ name = 'a' }, { name = 'b' }]",
+            "host = [{ name = 'b' }, { name = 'a' }] # two",
+            "host = [\r\n{ name = 'b' }\r\n, { name = 'a' },\r\n]",
+            "host = [{ name = 'a' } # one, or\n , # two\n { name = 'b' }]",
+        ] {
+            let edited = remove_host(text, "a").unwrap();
+            let tree = read(&edited).expect(&edited);
+            assert!(find(&tree, "a").is_err() && find(&tree, "b").is_ok(), "{edited}");
+        }
     }
 
     #[test]

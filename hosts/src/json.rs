@@ -55,7 +55,10 @@ impl JsonScan<'_> {
                 let message = format!("duplicate key `{name}`");
                 self.errors.push(Problem::error(&span, message));
             }
-            entries.push((Key { name, span }, node));
+            // Generators such as Terraform write `null` for a value that is not set.
+            if !matches!(node.value, Value::Other("null")) {
+                entries.push((Key { name, span }, node));
+            }
         }
         Value::Table(entries)
     }
@@ -125,7 +128,7 @@ mod tests {
     #[test]
     fn json_and_toml_become_the_same_tree() {
         let toml = "a = 1\nb = [true, \"x\\n\"]\n[t]\nk = \"v\"\n";
-        let json = " { \"a\": 1, \"b\": [ true ,\"x\\n\"], \"t\": {\"k\":\"v\"} }\n";
+        let json = " { \"a\": 1, \"b\": [ true ,\"x\\n\"], \"t\": {\"k\":\"v\", \"n\": null} }\n";
         let (toml, json) = (spanned::parse(toml).unwrap(), parse(json).unwrap());
         assert_eq!(strip(&toml.value), strip(&json.value));
     }

@@ -38,16 +38,30 @@ pub use validate::{cluster_name, host_dir};
 
 /// Reads the inventory at `path`. The path `-` means standard input.
 pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
-    let path = path.as_ref();
+    read_file(path.as_ref(), SshKeys::Checked)
+}
+
+/// Like [`load`], but the ssh keys need not exist on this machine.
+pub fn load_without_keys(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
+    read_file(path.as_ref(), SshKeys::Ignored)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum SshKeys {
+    Checked,
+    Ignored,
+}
+
+fn read_file(path: &Path, keys: SshKeys) -> Result<Inventory, Problems> {
     let current_dir = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
     let (read, origin, directory) = if path == Path::new("-") {
-        (std::io::read_to_string(std::io::stdin()), "stdin".to_owned(), current_dir.clone())
+        (config::text::read_from(std::io::stdin()), "stdin".to_owned(), current_dir.clone())
     } else {
         let directory = current_dir.join(path.parent().unwrap_or(&current_dir));
-        (std::fs::read_to_string(path), path.display().to_string(), directory)
+        (config::text::read(path), path.display().to_string(), directory)
     };
     let text = read.map_err(|error| read_error(&origin, &error))?;
-    let mut inventory = parse(&text, &origin, &directory)?;
+    let mut inventory = parse_with(&text, &origin, &directory, keys)?;
     // Name the file after the inventory if possible. Two inventories in one directory can have the
     // same cluster name, as in a restore drill.
     if let Some(Tls { certificates: Certificates::Automatic { ca, .. }, .. }) = &mut inventory.tls
@@ -61,13 +75,20 @@ pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
 /// Parses the operator's inventory. `origin` identifies it in messages. Relative paths are resolved
 /// against `directory`.
 pub fn parse(text: &str, origin: &str, directory: &Path) -> Result<Inventory, Problems> {
-    // Some editors write a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
+    parse_with(text, origin, directory, SshKeys::Checked)
+}
+
+fn parse_with(
+    text: &str,
+    origin: &str,
+    directory: &Path,
+    keys: SshKeys,
+) -> Result<Inventory, Problems> {
     let root = parse_tree(text).map_err(|errors| Problems::new(origin, text, errors))?;
     let findings = Findings::default();
     let read = |root: &Section<'_>| {
         let draft = read::read(root, directory);
-        check::check(&draft, &findings);
+        check::check(&draft, keys, &findings);
         draft.inventory
     };
     let inventory = Section::read("the inventory", &root, &findings, read);
@@ -91,7 +112,7 @@ pub fn services_from_saved_copy(text: &str, cluster: &str) -> Vec<Host> {
 }
 
 fn read_saved_copy(text: &str) -> Option<Inventory> {
-    let root = parse_tree(text.trim_start_matches('\u{feff}')).ok()?;
+    let root = parse_tree(text).ok()?;
     let read = |root: &Section<'_>| read::read(root, Path::new("/")).inventory;
     Section::read("the inventory", &root, &Findings::default(), read)
 }
@@ -104,6 +125,8 @@ fn parse_tree(text: &str) -> Result<Spanned, Vec<Problem>> {
 fn read_error(origin: &str, error: &std::io::Error) -> Problems {
     let hint = if error.kind() == std::io::ErrorKind::NotFound {
         "specify another file with -i, or create one with `paxosctl init h1 h2 h3 > mine.toml`"
+    } else if error.kind() == std::io::ErrorKind::FileTooLarge {
+        "check the path after -i, or in PAXOS_INVENTORY"
     } else {
         "check that it is a UTF-8 encoded TOML or JSON file, and that you have permission to read \
          it"

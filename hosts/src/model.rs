@@ -31,7 +31,7 @@ pub struct Inventory {
     pub monitoring: Monitoring,
     /// `None` if scheduled backups are not configured.
     pub backup: Option<Backup>,
-    /// Maximum number of concurrent ssh connections.
+    /// Maximum number of hosts that a command works on at a time.
     pub max_parallel: usize,
     /// Where the inventory was read from: a path, or `stdin`.
     pub origin: String,
@@ -43,6 +43,8 @@ pub struct Inventory {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     pub name: String,
+    /// The only release of `paxosctl` that may change the cluster. `None` allows any.
+    pub release: Option<semver::Version>,
     pub config: ConfigChoice,
     pub binary: Binary,
 }

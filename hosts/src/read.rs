@@ -68,7 +68,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
             alerts: Alerts::default(),
         },
         backup: None,
-        max_parallel: 8,
+        max_parallel: 64,
         origin: String::new(),
         text: String::new(),
         warnings: Problems::default(),
@@ -78,7 +78,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     root.table("defaults", |table| {
         read_node_settings(table, &mut defaults);
         table.table("ssh", |ssh| {
-            set(&mut inventory.max_parallel, ssh.integer("max_parallel", 1..=64));
+            set(&mut inventory.max_parallel, ssh.integer("max_parallel", 1..=256));
             read_ssh(ssh, &mut defaults.ssh, directory);
         });
     });
@@ -162,6 +162,10 @@ fn read_cluster(table: &Section<'_>, directory: &Path) -> Cluster {
     table.require(&["name"]);
     let mut cluster = Cluster::default();
     set(&mut cluster.name, table.parsed("name", validate::cluster_name));
+    cluster.release = table.parsed("release", |text| {
+        let version = text.strip_prefix('v').unwrap_or(text).parse();
+        version.map_err(|_| "write all three numbers, as `paxosctl --version` does".to_owned())
+    });
     set(&mut cluster.config, table.parsed("config", |text| config_choice(text, directory)));
     set(
         &mut cluster.binary,

@@ -63,12 +63,13 @@ pub(crate) fn address(text: &str) -> Parsed<String> {
     name(text, 253, first, is_word_byte, rule)
 }
 
-/// Accepts names that match `^[A-Za-z_][A-Za-z0-9._-]{0,31}$`.
+/// Accepts names that match `^[A-Za-z0-9_][A-Za-z0-9._@-]{0,254}$`, which includes those of
+/// directory services.
 pub(crate) fn login(text: &str) -> Parsed<String> {
-    let first = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
-    let rule = "a login name must consist of up to 32 letters, digits, `.`, `_` or `-`, and start with a \
-         letter or `_`";
-    name(text, 32, first, is_word_byte, rule)
+    let first = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let rule = "a login name must consist of letters, digits, `.`, `_`, `@` or `-`, and start with a \
+         letter, a digit or `_`";
+    name(text, 255, first, |byte| is_word_byte(byte) || byte == b'@', rule)
 }
 
 /// Checks a jump host, and returns it in the form that ssh needs.
@@ -159,7 +160,7 @@ mod tests {
         ] {
             assert!(address(text).is_err(), "{text:?} was accepted as an address");
         }
-        for text in ["-oProxyCommand=x", "root ", "a@b", "a:b", "$USER", "1abc", ""] {
+        for text in ["-oProxyCommand=x", "root ", "@b", "a:b", "$USER", ""] {
             assert!(login(text).is_err(), "{text:?} was accepted as a login name");
         }
         for text in ["-W", "ops@-oProxyCommand=x", "-o@h", "h:0", "h:70000", "h:x", "a,b", ""] {
@@ -175,6 +176,7 @@ mod tests {
         for text in ["bastion", "ops@bastion", "ops@bastion:8022", "10.0.0.1:22", "[fd00::2]:22"] {
             assert_eq!(jump(text).as_deref(), Ok(text));
         }
+        assert!(login("ann@corp.test").is_ok() && jump("ann@corp.test@bastion").is_ok());
         // ssh rejects an IPv6 jump host without brackets.
         assert_eq!(jump("ops@fd00::2").as_deref(), Ok("ops@[fd00::2]"));
     }

@@ -47,7 +47,7 @@ pub const SUDO_PASSWORD: &str = "open-sesame";
 
 /// Timeout for starting or stopping a host, which normally takes tens of milliseconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const HOSTS_MAX: usize = 64;
+const HOSTS_MAX: usize = 110;
 
 #[derive(Clone, Debug)]
 pub struct LabSettings {
@@ -273,7 +273,7 @@ impl Lab {
     fn machines(&self) -> Vec<Machine> {
         let machine = |number: usize| {
             let name = format!("n{number}");
-            let last = u8::try_from(10 + number).expect("a lab has at most 64 hosts");
+            let last = u8::try_from(10 + number).expect("a lab has at most 110 hosts");
             Machine {
                 number,
                 address: Ipv4Addr::new(10, 231, self.index, last),

@@ -394,7 +394,7 @@ fn invalid_lab_is_rejected_before_anything_is_created() {
         let settings = LabSettings { name: name.to_owned(), dir, hosts, systemd: false };
         Lab::up(&settings).unwrap_err().to_string()
     };
-    assert_eq!(up("lab", 0), "a lab must have 1 to 64 hosts, not 0");
+    assert_eq!(up("lab", 0), "a lab must have 1 to 110 hosts, not 0");
     assert_eq!(up("../etc", 1), "invalid lab name \"../etc\"");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
