@@ -264,14 +264,19 @@ pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) 
     site.deploy.create(&directory(name), 0o755)?;
     site.deploy.receive(&layout::release(name), Readers::AllExecutable, source, digest)?;
     site.deploy.sync(layout::RELEASES)?;
-    let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
-    let version_check = site.as_node(|| process::run_tool(test.arg("--version"), ""));
+    let version_check = run_version_check(site, name);
     if version_check.is_err() {
         // Remove the broken release. Otherwise the next `up` would find it already stored, skip
         // this check, and stop a node to deploy it.
         site.deploy.remove(&directory(name))?;
     }
     version_check.map(drop)
+}
+
+/// Returns what the release `name` prints for `--version`.
+pub(crate) fn run_version_check(site: &Site, name: &str) -> Result<String> {
+    let mut command = site.account()?.command(site.deploy.path.join(layout::release(name)));
+    site.as_node(|| process::run_tool(command.arg("--version"), ""))
 }
 
 pub(crate) fn write_settings(site: &mut Site, text: &str) -> Result<()> {

@@ -41,6 +41,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         is_data_copy_on_write: storage::is_copy_on_write(&site.data.path),
         deploy_disk: diagnosis::disk_space(&site.deploy.path),
         is_clock_synchronized: config::time_sync::is_synchronized(),
+        selinux_type: selinux_type(&site.deploy.path),
         ..Probe::default()
     };
     let known_problems = diagnosis::find_problems(site);
@@ -58,6 +59,17 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         }
     }
     Ok(probe)
+}
+
+/// A new file inherits the SELinux type of the nearest directory that exists.
+fn selinux_type(directory: &Path) -> Option<String> {
+    if read_system_file("/sys/fs/selinux/enforce").trim() != "1" {
+        return None;
+    }
+    let (existing, mut label) = (directory.ancestors().find(|it| it.exists())?, [0; 256]);
+    let length = rustix::fs::getxattr(existing, "security.selinux", &mut label[..]).ok()?;
+    // A label has the form `USER:ROLE:TYPE:LEVEL`.
+    String::from_utf8_lossy(&label[..length]).split([':', '\0']).nth(2).map(str::to_owned)
 }
 
 /// Returns whether `program` is executable from the system `PATH`. Searches as the node's account

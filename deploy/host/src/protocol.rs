@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Increment this whenever a message changes.
-pub const VERSION: u32 = 16;
+pub const VERSION: u32 = 17;
 /// The first line that `serve` prints consists of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -30,7 +30,7 @@ pub const MONITOR_ACCOUNT: &str = "paxos-monitor";
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// A host releases the operator lock if its holder sends no request for this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The slowest file transfer rate that timeouts allow for.
+/// The slowest rate that timeouts allow for when a host processes or sends a file.
 pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Maximum payload length of one [`Frame::Data`].
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -48,6 +48,9 @@ pub enum Frame<T> {
         bytes: usize,
         total_bytes: u64,
     },
+    /// This many bytes of a [`Put`] have arrived. The sender cannot tell, because ssh buffers
+    /// megabytes.
+    Received(u64),
     Done(T),
     Failed(Failure),
 }
@@ -137,7 +140,8 @@ requests! {
 }
 
 impl AnyRequest {
-    /// Returns the timeout for this request. Both sides enforce it.
+    /// Returns the timeout for this request. Both sides enforce it. For a [`Put`], it starts when
+    /// the last byte has arrived.
     pub fn timeout(&self) -> Duration {
         let seconds = match self {
             AnyRequest::Exec(Exec { seconds, .. })

@@ -6,7 +6,7 @@ use crate::failure::{Result, fail};
 use crate::protocol::Failure;
 use crate::site::Site;
 use crate::state::State;
-use crate::{installation, process};
+use crate::{installation, layout, process};
 
 const REBOOT_COMMAND: &str = "reboot";
 
@@ -32,16 +32,20 @@ pub(crate) fn ensure_can_reboot(site: &Site) -> Result<()> {
 ///
 /// The node is stopped first, so that it can still transfer leadership and other commands do not
 /// count it as available. It is not marked as stopped, so it starts at boot without `paxosctl`.
+/// A gateway keeps running, because its applications need it while they shut down.
 pub(crate) fn run(site: &Site, timeout: Duration) -> Result<()> {
     let is_stopped = State::read(&site.deploy)?.is_stopped;
-    installation::stop_agent(site)?;
+    let is_node = !site.deploy.has(layout::COMPANION);
+    if is_node {
+        installation::stop_agent(site)?;
+    }
     let command_line: &[&str] =
         if site.is_root() { &[REBOOT_COMMAND] } else { &["sudo", "-n", REBOOT_COMMAND] };
     let failure = site.owner.run_tool(command_line, "").err().unwrap_or_else(|| {
         std::thread::sleep(timeout);
         Failure::Other(format!("the host did not shut down within {timeout:?}"))
     });
-    if !is_stopped {
+    if is_node && !is_stopped {
         installation::launch(site)?;
     }
     Err(failure)

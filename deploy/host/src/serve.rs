@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use flate2::read::GzDecoder;
 use serde::Serialize;
 
 use crate::failure::{Context, Result};
@@ -28,6 +29,8 @@ use crate::{reboot, supervisor, survey};
 /// Extra time beyond a request's timeout before the process is killed, so that `paxosctl` reports
 /// the timeout first.
 const GRACE: Duration = Duration::from_secs(10);
+/// How often the progress of an upload is reported.
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 const AUDIT_BYTES_MAX: u64 = 4 << 20;
 
 /// The operator lock, if this process holds it.
@@ -58,7 +61,7 @@ pub fn run(
         let timeout = request.timeout() + GRACE;
         set_kill_timer(timeout);
         let payload_bytes = if let AnyRequest::Put(put) = &request { put.bytes } else { 0 };
-        let mut payload = Payload { input: &mut input, timeout }.take(payload_bytes);
+        let mut payload = Payload::new(&mut input, payload_bytes, timeout);
         let response = match &mut site {
             Ok(site) => reply(site, request, &mut payload),
             Err(failure) => Err(failure.clone()),
@@ -98,17 +101,37 @@ fn held_lock() -> MutexGuard<'static, Option<Lock>> {
 
 /// The bytes that follow a request. A stalled transfer is subject to the idle timeout.
 struct Payload<'a> {
-    input: &'a mut BufReader<Stdin>,
+    input: io::Take<&'a mut BufReader<Stdin>>,
+    total_bytes: u64,
+    reported_at: Instant,
     /// The timeout for processing the request after the payload's last byte has arrived.
     timeout: Duration,
+}
+
+impl Payload<'_> {
+    fn new(input: &mut BufReader<Stdin>, total_bytes: u64, timeout: Duration) -> Payload<'_> {
+        Payload {
+            input: input.take(total_bytes),
+            total_bytes,
+            reported_at: Instant::now(),
+            timeout,
+        }
+    }
 }
 
 impl Read for Payload<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         set_kill_timer(SILENCE_MAX);
-        let read = self.input.read(buffer);
+        let count = self.input.read(buffer);
         set_kill_timer(self.timeout);
-        read
+        let (count, missing_bytes) = (count?, self.input.limit());
+        if count > 0 && (missing_bytes == 0 || self.reported_at.elapsed() >= REPORT_INTERVAL) {
+            self.reported_at = Instant::now();
+            let frame = to_line(&Frame::<()>::Received(self.total_bytes - missing_bytes));
+            write_all(&[frame.as_bytes()])
+                .map_err(|failure| io::Error::other(failure.to_string()))?;
+        }
+        Ok(count)
     }
 }
 
@@ -181,10 +204,14 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         }),
         AnyRequest::BreakLock(it) => respond_with(it, |_| site.deploy.remove(layout::LOCK)),
 
-        AnyRequest::Put(it) => respond_with(it, |Put { place, digest, .. }| match place {
-            PutTarget::Release => install::put_release(site, payload, &digest),
-            PutTarget::Backup => data::put_backup(site, payload, &digest, timeout),
-            PutTarget::RecoveredLog { id } => data::put_log(site, id, payload, &digest),
+        AnyRequest::Put(it) => respond_with(it, |Put { place, digest, is_compressed, .. }| {
+            let file: &mut (dyn Read + Send) =
+                if is_compressed { &mut GzDecoder::new(payload) } else { payload };
+            match place {
+                PutTarget::Release => install::put_release(site, file, &digest),
+                PutTarget::Backup => data::put_backup(site, file, &digest, timeout),
+                PutTarget::RecoveredLog { id } => data::put_log(site, id, file, &digest),
+            }
         }),
         AnyRequest::WriteFile(it) => {
             respond_with(it, |it| install::write_file(site, it.file, it.text.as_deref()))

@@ -17,7 +17,7 @@ use crate::protocol::{
 };
 use crate::site::Site;
 use crate::state::{State, data_dir_in};
-use crate::{boot, diagnosis, digest, installation, layout, node, storage, volume};
+use crate::{boot, diagnosis, digest, install, installation, layout, node, storage, volume};
 
 /// Placeholder release name for a running binary that cannot be read. No real release has this
 /// name.
@@ -85,6 +85,12 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
             let binary = fs::read(deploy.join(&layout::release(&previous.release)));
             survey.previous_store_versions =
                 StoreVersions::from_binary(&binary.unwrap_or_default());
+        }
+    }
+    for Deployment { release, .. } in current.into_iter().chain(previous) {
+        if survey.releases.contains(release) && !survey.versions.contains_key(release) {
+            let version = install::run_version_check(site, release).ok();
+            survey.versions.extend(version.map(|version| (release.clone(), version)));
         }
     }
     for name in

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use api::format::parse_sanitized;
+use api::format::{parse_sanitized, sanitize_text};
 use monitoring::date::rfc3339;
 use paxos_host::protocol::{AppendAudit, ReadAudit};
 use serde::{Deserialize, Serialize};
@@ -92,9 +92,12 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     Ok(entries.split_off(entries.len().saturating_sub(count)))
 }
 
-/// Returns `USER@MACHINE` for the user who is running this command.
+/// Returns who is running this command: the variable `PAXOS_OPERATOR`, or else `USER@MACHINE`.
 pub fn operator() -> String {
     let env_var = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty());
+    if let Some(name) = env_var("PAXOS_OPERATOR") {
+        return sanitize_text(&format!("{:.100}", name.trim()));
+    }
     let user = env_var("SUDO_USER")
         .or_else(|| env_var("USER"))
         .or_else(user_by_uid)

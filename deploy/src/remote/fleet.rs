@@ -81,6 +81,10 @@ pub async fn connect(
 }
 
 impl Fleet {
+    pub(crate) fn of_one(member: Member) -> Fleet {
+        Fleet { members: vec![member], unreachable: Vec::new(), parallel: 1 }
+    }
+
     /// Returns the fleet's only host if it is a gateway or a monitor, or `None` for a fleet of
     /// nodes.
     pub fn service(&self) -> Option<&Member> {

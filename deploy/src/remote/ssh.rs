@@ -14,16 +14,18 @@
 mod channel;
 mod configuration;
 mod destination;
+mod hops;
 pub mod known_hosts;
 mod loader;
 mod login;
 mod login_errors;
+mod pool;
 mod session;
 pub mod sudo;
 mod text;
+mod uploads;
 
-pub(crate) use configuration::direct_address;
-pub use configuration::resolve_alias;
+pub use configuration::{direct_address, resolve_alias};
 pub use destination::Destination;
 pub use hosts::{HostKeys, Ssh};
 pub use paxos_host::site::Privileges;
@@ -31,3 +33,10 @@ pub(crate) use session::SuspendedSession;
 pub use session::{OnProgress, Session};
 pub(crate) use text::{excerpt, last_lines};
 pub use text::{quote, quote_path};
+pub use uploads::observe_logins;
+
+/// Closes the shared sessions and the logins to jump hosts. Call this before the process exits.
+pub fn close_all() {
+    session::SHARED.clear();
+    hops::close_all();
+}

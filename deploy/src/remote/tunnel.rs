@@ -15,7 +15,12 @@ pub fn command(host: &Host, local: impl Display, remote: SocketAddr) -> String {
     let forward = format!("{local}:{}", monitoring::monitor::local_address(remote));
     let Ssh { user, port, jump, .. } = &host.ssh;
     let target = SshAddress { user: user.as_deref(), address: &host.address, port: *port };
-    format!("ssh -N -L {} {}", quote(&forward), arguments(&host.ssh, jump, target))
+    // With the user's `ControlPersist`, ssh would go to the background and outlive the command.
+    format!(
+        "ssh -N -L {} -o ControlPath=none {}",
+        quote(&forward),
+        arguments(&host.ssh, jump, target)
+    )
 }
 
 /// Returns the ssh arguments for logging in to `target` through the hosts in `jump`. `-J` is

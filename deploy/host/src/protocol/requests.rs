@@ -243,7 +243,10 @@ pub struct BreakLock;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Put {
     pub place: PutTarget,
+    /// The number of bytes that follow.
     pub bytes: u64,
+    /// True if they are compressed with gzip. `digest` is that of the file itself.
+    pub is_compressed: bool,
     pub digest: String,
 }
 

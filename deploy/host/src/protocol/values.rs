@@ -106,6 +106,8 @@ pub struct Survey {
     pub ca: Option<String>,
     /// The deployment that a rollback would select, with the contents of its settings file.
     pub previous: Option<(Deployment, String)>,
+    /// What the releases of `current` and `previous` print for `--version`, by release name.
+    pub versions: BTreeMap<String, String>,
     /// The store versions supported by the `previous` deployment's release.
     pub previous_store_versions: Option<StoreVersions>,
     /// The store versions needed to load the node's snapshots. Omitted if the node responds to
@@ -390,6 +392,8 @@ pub struct Probe {
     pub is_data_copy_on_write: bool,
     pub deploy_disk: Option<Disk>,
     pub is_clock_synchronized: bool,
+    /// If SELinux is enforcing: the type that files in the deploy directory get, such as `usr_t`.
+    pub selinux_type: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

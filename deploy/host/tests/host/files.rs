@@ -6,7 +6,12 @@ use paxos_host::protocol::{Put, PutTarget, Select, TextFile, WriteFile};
 use crate::host::{Host, SURVEY, binary, name, previous};
 
 fn put(bytes: &[u8]) -> Put {
-    Put { place: PutTarget::Release, bytes: bytes.len() as u64, digest: digest::of_bytes(bytes) }
+    Put {
+        place: PutTarget::Release,
+        bytes: bytes.len() as u64,
+        is_compressed: false,
+        digest: digest::of_bytes(bytes),
+    }
 }
 
 #[test]

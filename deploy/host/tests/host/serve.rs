@@ -38,6 +38,7 @@ impl Serve {
                 Frame::Data { bytes, .. } => {
                     (&mut self.from).take(bytes as u64).read_to_end(&mut self.data).unwrap();
                 }
+                Frame::Received(_) => {}
                 Frame::Done(response) => return Ok(response),
                 Frame::Failed(failure) => return Err(failure),
             }
@@ -65,7 +66,7 @@ impl Serve {
 
     pub(crate) fn put(&mut self, place: PutTarget, bytes: &[u8]) -> Result<(), Failure> {
         let digest = digest::of_bytes(bytes);
-        self.send(Put { place, bytes: bytes.len() as u64, digest }, bytes);
+        self.send(Put { place, bytes: bytes.len() as u64, is_compressed: false, digest }, bytes);
         self.response()
     }
 

@@ -18,6 +18,7 @@ use super::loader::{Loader, login_command};
 use super::login::Connection;
 use super::login_errors::reason;
 use super::text::{last_lines, read_line};
+use super::uploads;
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 
@@ -45,13 +46,15 @@ pub(super) trait Receiver: Send {
     ) -> impl Future<Output = io::Result<()>> + Send;
 }
 
-/// The bytes that follow a request, and a callback that receives the number of bytes sent so far.
+/// The bytes that follow a request, and a callback that receives how many of them have arrived.
 pub(super) type Payload<'a> =
     (&'a mut (dyn AsyncRead + Send + Unpin), &'a (dyn Fn(u64) + Send + Sync));
 
 pub(super) struct Channel {
     to: Box<dyn AsyncWrite + Send + Unpin>,
     from: Box<dyn AsyncBufRead + Send + Unpin>,
+    /// True if the round trip to the host is so long that it is probably in another network.
+    pub(super) is_distant: bool,
     _child: Option<openssh::Child<Arc<openssh::Session>>>,
 }
 
@@ -72,7 +75,9 @@ impl Channel {
             format!("paxosctl-{}", digest::random(8).expect("the system provides random bytes"));
         let mut ssh = connection.ssh.clone().arc_raw_command(login_command(&marker));
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let began = Instant::now();
         let spawned = timeout(OPEN_TIMEOUT, ssh.spawn()).await;
+        let is_distant = began.elapsed() > uploads::NEARBY_ROUND_TRIP;
         let spawned = spawned
             .map_err(|_| lost_error(format!("the host did not respond within {OPEN_TIMEOUT:?}")))?;
         let mut child = spawned.map_err(|error| lost_error(reason(&error)))?;
@@ -87,7 +92,8 @@ impl Channel {
             let _ = tokio::io::copy(&mut errors, &mut tokio::io::sink()).await;
             last_lines(&String::from_utf8_lossy(&first), 4)
         });
-        if let Err(error) = Loader::new(destination, &marker, &mut to, &mut from).load().await {
+        let loader = Loader::new(destination, &marker, &mut to, &mut from).compressing(is_distant);
+        if let Err(error) = loader.load().await {
             drop(to);
             let stderr_text = timeout(Duration::from_millis(200), errors).await;
             return Err(match stderr_text {
@@ -95,7 +101,7 @@ impl Channel {
                 _ => error,
             });
         }
-        Ok(Channel { to: Box::new(to), from: Box::new(from), _child: Some(child) })
+        Ok(Channel { to: Box::new(to), from: Box::new(from), is_distant, _child: Some(child) })
     }
 
     /// Sends a request and reads its response. After an `io::Error`, the channel is unusable. A
@@ -108,13 +114,8 @@ impl Channel {
     ) -> io::Result<Result<T, Failure>> {
         let line = serde_json::to_string(request)? + "\n";
         self.to.write_all(line.as_bytes()).await?;
-        if let Some((source, on_sent)) = payload {
-            let (mut buffer, mut sent) = (vec![0; PIECE_BYTES], 0);
-            while let count @ 1.. = source.read(&mut buffer).await? {
-                self.to.write_all(&buffer[..count]).await?;
-                sent += count as u64;
-                on_sent(sent);
-            }
+        if let (AnyRequest::Put(put), Some(payload)) = (request, payload) {
+            self.upload(request, put.bytes, payload).await?;
         }
         // `waited` excludes time spent in the receiver, which may be writing to a slow pipe.
         let (mut received, mut waited) = (0, Duration::ZERO);
@@ -126,16 +127,18 @@ impl Channel {
                         STALL_TIMEOUT + Duration::from_secs(received / BYTES_PER_SECOND_MIN);
                     allowed.saturating_sub(waited).min(STALL_TIMEOUT)
                 }
+                AnyRequest::Put(_) => request.timeout(),
                 // No timeout is needed here, because `Session` enforces the request's timeout.
                 _ => Duration::MAX,
             };
             let began = Instant::now();
-            let too_slow_error = |_| {
-                io::Error::other(format!(
+            let too_slow_error = |_| match request {
+                AnyRequest::Put(_) => io::Error::other("the host did not store the file in time"),
+                _ => io::Error::other(format!(
                     "the host is sending fewer than {BYTES_PER_SECOND_MIN} bytes per second"
-                ))
+                )),
             };
-            let (frame, data) = timeout(frame_timeout, self.read_frame(request))
+            let (frame, data) = timeout(frame_timeout, Self::read_frame(&mut self.from, request))
                 .await
                 .map_err(too_slow_error)??;
             if received > 0 {
@@ -143,6 +146,7 @@ impl Channel {
             }
             match frame {
                 Frame::Data { total_bytes, .. } => receiver.receive(&data, total_bytes).await?,
+                Frame::Received(_) => return Err(unexpected_frame()),
                 Frame::Done(response) => return Ok(Ok(response)),
                 Frame::Failed(failure) => return Ok(Err(failure)),
             }
@@ -150,11 +154,40 @@ impl Channel {
         }
     }
 
+    /// Sends a request's payload, and waits until all of it has arrived. Fails only if it stalls.
+    async fn upload(
+        &mut self,
+        request: &AnyRequest,
+        total_bytes: u64,
+        (source, on_arrived): Payload<'_>,
+    ) -> io::Result<()> {
+        let Channel { to, from, .. } = self;
+        let send = async {
+            let mut source = BufReader::with_capacity(PIECE_BYTES, source);
+            tokio::io::copy_buf(&mut source, to).await.map(drop)
+        };
+        let watch = async {
+            let stalled =
+                |_| io::Error::other(format!("no data has arrived for {STALL_TIMEOUT:?}"));
+            let mut arrived = 0;
+            while arrived < total_bytes {
+                let frame = timeout(STALL_TIMEOUT, Self::read_frame::<()>(from, request)).await;
+                arrived = match frame.map_err(stalled)?? {
+                    (Frame::Received(bytes), _) if bytes > arrived => bytes,
+                    _ => return Err(unexpected_frame()),
+                };
+                on_arrived(arrived.min(total_bytes));
+            }
+            Ok(())
+        };
+        tokio::try_join!(send, watch).map(drop)
+    }
+
     /// Reads one response frame: a line of JSON, plus the bytes that follow a `Frame::Data`. Raw
     /// command output is only displayed or saved, so it has a higher size limit and its backticks
     /// are not replaced.
     async fn read_frame<T: DeserializeOwned>(
-        &mut self,
+        from: &mut Box<dyn AsyncBufRead + Send + Unpin>,
         request: &AnyRequest,
     ) -> io::Result<(Frame<T>, Vec<u8>)> {
         let is_raw_output = matches!(request, AnyRequest::Exec(_) | AnyRequest::ReadItem(_));
@@ -165,7 +198,7 @@ impl Channel {
         };
         let lost_error =
             || io::Error::other("the ssh connection was lost before the host responded");
-        let line = read_line(&mut self.from, bytes_max).await?.ok_or_else(lost_error)?;
+        let line = read_line(from, bytes_max).await?.ok_or_else(lost_error)?;
         if !line.starts_with('{') {
             return Err(io::Error::other(format!(
                 "paxos-host exited on the host: {:.200}",
@@ -193,10 +226,14 @@ impl Channel {
                 )));
             }
             data.resize(bytes, 0);
-            self.from.read_exact(&mut data).await.map_err(|_| lost_error())?;
+            from.read_exact(&mut data).await.map_err(|_| lost_error())?;
         }
         Ok((frame, data))
     }
+}
+
+fn unexpected_frame() -> io::Error {
+    io::Error::other("the host's response is invalid: it does not match the request")
 }
 
 /// Parses JSON, and replaces all backticks in its strings. Backticks mark the commands that
@@ -217,7 +254,7 @@ fn parse_without_backticks<T: DeserializeOwned>(json: &str) -> serde_json::Resul
 
 #[cfg(test)]
 mod tests {
-    use paxos_host::protocol::{Download, ReadFile, TextFile};
+    use paxos_host::protocol::{Download, Put, PutTarget, ReadFile, TextFile};
 
     use super::*;
 
@@ -233,7 +270,9 @@ mod tests {
         host: impl AsyncRead + Send + Unpin + 'static,
     ) -> io::Result<Result<String, Failure>> {
         let (to, from) = (Box::new(tokio::io::sink()), Box::new(BufReader::new(host)));
-        Channel { to, from, _child: None }.exchange(&request.into(), None, &mut Vec::new()).await
+        Channel { to, from, is_distant: false, _child: None }
+            .exchange(&request.into(), None, &mut Vec::new())
+            .await
     }
 
     async fn response(text: &'static str) -> io::Result<Result<String, Failure>> {
@@ -276,6 +315,28 @@ mod tests {
         assert_eq!(done.unwrap(), "run 'a' or 'b'");
         let failed = response("{\"failed\":{\"Other\":\"run `a`\"}}\n").await.unwrap();
         assert_eq!(failed, Err(Failure::Other("run 'a'".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn upload_fails_only_if_it_stalls() {
+        for (step, is_ok) in [(1, true), (0, false)] {
+            let (mut host, from) = tokio::io::duplex(4096);
+            tokio::spawn(async move {
+                for count in 1..=20 {
+                    let frame = format!("{{\"received\":{count}}}\n");
+                    host.write_all(frame.repeat(step).as_bytes()).await.unwrap();
+                    tokio::time::sleep(STALL_TIMEOUT / 10).await;
+                }
+                host.write_all(b"{\"done\":null}\n").await.unwrap();
+            });
+            let (to, from) = (Box::new(tokio::io::sink()), Box::new(BufReader::new(from)));
+            let mut channel = Channel { to, from, is_distant: false, _child: None };
+            let (place, digest) = (PutTarget::Release, String::new());
+            let put = Put { place, bytes: 20, is_compressed: false, digest }.into();
+            let payload: Payload<'_> = (&mut &[0; 20][..], &|_| ());
+            let outcome = channel.exchange::<()>(&put, Some(payload), &mut Vec::new()).await;
+            assert_eq!(outcome.is_ok(), is_ok, "{outcome:?}");
+        }
     }
 
     #[tokio::test]

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
-use hosts::{Binary, HostKeys, Ssh, SshAddress};
-use paxos_host::site::Privileges;
+use hosts::{HostKeys, Ssh, SshAddress};
 
 use super::destination::{Destination, is_safe_in_config, validate_destination};
 use super::login_errors::{cannot_run, explain};
@@ -77,7 +76,7 @@ fn includes(defaults: &Options) -> String {
 
 /// Returns the name or address that ssh actually connects to, with aliases resolved. Returns `None`
 /// if ssh goes through a jump host or a proxy.
-pub(crate) async fn direct_address(destination: &Destination) -> Option<String> {
+pub async fn direct_address(destination: &Destination) -> Option<String> {
     let options = Options::of(destination).await.ok()?;
     let is_direct = options.get("proxyjump").or(options.get("proxycommand")).is_none();
     options.get("hostname").filter(|_| is_direct).map(str::to_owned)
@@ -88,16 +87,8 @@ pub(crate) async fn direct_address(destination: &Destination) -> Option<String> 
 /// says nothing about where the host is.
 pub async fn resolve_alias(host: SshAddress<'_>) -> Option<String> {
     let user = host.user.map(str::to_owned);
-    let destination = Destination {
-        name: host.address.to_owned(),
-        role: hosts::Role::Node,
-        address: host.address.to_owned(),
-        ssh: Ssh { user, port: host.port, ..Ssh::new(PathBuf::new()) },
-        deploy_dir: PathBuf::new(),
-        data_dir: PathBuf::new(),
-        binary: Binary::Built,
-        privileges: Privileges::Owner,
-    };
+    let ssh = Ssh { user, port: host.port, ..Ssh::new(PathBuf::new()) };
+    let destination = Destination::for_login(host.address, &ssh);
     let options = Options::of(&destination).await.ok()?;
     let name = options.get("hostname")?;
     (!name.eq_ignore_ascii_case(host.address) && !hosts::is_loopback(name)).then(|| name.to_owned())

@@ -36,6 +36,20 @@ impl Destination {
         }
     }
 
+    /// Returns a destination that is only good for logging in.
+    pub(super) fn for_login(address: &str, ssh: &Ssh) -> Destination {
+        Destination {
+            name: address.to_owned(),
+            role: hosts::Role::Node,
+            address: address.to_owned(),
+            ssh: ssh.clone(),
+            deploy_dir: PathBuf::new(),
+            data_dir: PathBuf::new(),
+            binary: Binary::Built,
+            privileges: Privileges::Owner,
+        }
+    }
+
     /// Returns `USER@ADDRESS`, or only the address.
     pub(super) fn login(&self) -> String {
         let user = self.ssh.user.as_ref().map(|user| format!("{user}@"));

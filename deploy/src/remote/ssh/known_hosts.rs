@@ -14,6 +14,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::configuration::{DEFAULTS, Options};
 use super::destination::Destination;
+use super::hops::{self, config_with_only};
 use super::login::{Connection, private_dir, temp_file_error};
 use super::login_errors::changed_key_error;
 use crate::error::{Error, LoginFailure, Result};
@@ -110,7 +111,7 @@ fn authoritative_lines<'a>(
 /// with the recorded keys. Records nothing.
 pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
     let inventory_file = &destination.ssh.known_hosts;
-    let hops = hops(destination).await?;
+    let hops = options_of_hops(destination).await?;
     let presented = scan(destination).await?;
     let mut keys = Vec::new();
     for (index, line) in presented.iter().enumerate() {
@@ -161,25 +162,14 @@ pub(super) async fn record_new(destination: &Destination) -> Result<()> {
     Ok(())
 }
 
-/// Returns the ssh keys that the host and its jump hosts present, as known_hosts lines. Unlike
-/// ssh-keyscan, this works through a jump host. A failed login is not an error, because the host
-/// presents its key before authentication.
 async fn scan(destination: &Destination) -> Result<Vec<String>> {
-    let directory = private_dir()?;
-    let file = directory.path().join("known_hosts");
-    let outcome =
-        Connection::open(destination, &config_with_only(&file), HostKeys::AcceptNew).await;
-    let presented = fs::read_to_string(&file).unwrap_or_default();
-    match outcome {
-        Err(error) if error.login == Some(LoginFailure::ChangedKey) => {
-            Err(error.hint(
-                "ssh gets the old key from `KnownHostsCommand` in its configuration, where \
-                 `paxosctl` cannot replace it. If you know why the key has changed, remove it there",
-            ))
-        }
-        Err(error) if presented.is_empty() => Err(error),
-        Err(_) | Ok(_) => Ok(presented.lines().map(str::to_owned).collect()),
-    }
+    hops::scan(destination).await.map_err(|error| match error.login {
+        Some(LoginFailure::ChangedKey) => error.hint(
+            "ssh gets the old key from `KnownHostsCommand` in its configuration, where \
+             `paxosctl` cannot replace it. If you know why the key has changed, remove it there",
+        ),
+        _ => error,
+    })
 }
 
 /// Returns whether the login succeeds with a known_hosts file that contains only these `lines`.
@@ -187,17 +177,14 @@ async fn login_succeeds_with(destination: &Destination, lines: &[String]) -> Res
     let directory = private_dir()?;
     let file = directory.path().join("known_hosts");
     fs::write(&file, lines.join("\n") + "\n").map_err(temp_file_error)?;
-    Ok(Connection::open(destination, &config_with_only(&file), HostKeys::Strict).await.is_ok())
-}
-
-/// Returns the configuration lines that make `file` the only known_hosts file that ssh reads.
-fn config_with_only(file: &Path) -> String {
-    format!("UserKnownHostsFile {}\nGlobalKnownHostsFile /dev/null", file.display())
+    Ok(Connection::open(destination, &config_with_only(&file), HostKeys::Strict, None)
+        .await
+        .is_ok())
 }
 
 /// Returns the ssh options for a host and for each of its jump hosts. Each may have its own
 /// known_hosts files.
-async fn hops(destination: &Destination) -> Result<Vec<Options>> {
+async fn options_of_hops(destination: &Destination) -> Result<Vec<Options>> {
     let mut waiting = vec![destination.clone()];
     let mut hops = Vec::new();
     while hops.len() < HOPS_MAX

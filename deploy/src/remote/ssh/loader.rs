@@ -7,10 +7,11 @@
 //!   and any other output is attributed to the profile.
 //! - *Empty lines* precede our command, in case the profile reads from stdin.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::format::sanitize_word;
-use paxos_host::protocol::{BYTES_PER_SECOND_MIN, GREETING, VERSION};
+use paxos_host::protocol::{GREETING, VERSION};
 use paxos_host::site::Privileges;
 use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -18,7 +19,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::destination::Destination;
 use super::sudo::{PasswordSession, SudoFailure};
 use super::text::{last_lines, quote, quote_path, read_line};
-use crate::artifacts::release;
+use super::uploads;
+use crate::artifacts::release::{self, HostBinary};
 use crate::error::{Error, Kind, Result};
 
 const SCRIPT: &str = include_str!("loader.sh");
@@ -31,7 +33,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const LINE_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of responses from the host while `paxos-host` is being started. A well-behaved
 /// host asks for root, for a few passwords, and for the binary once per temporary directory.
-const RESPONSES_MAX: usize = 14;
+const RESPONSES_MAX: usize = 15;
+/// The size of the first piece of the binary. Later ones grow while they arrive quickly.
+const PIECE_BYTES_MIN: usize = 128 << 10;
+const QUICK_PIECE: Duration = Duration::from_secs(2);
 
 /// Returns the command that ssh passes to the login shell. The command runs the first line of stdin
 /// that starts with `marker`, and then exits. The rest of stdin is data, which the shell must not
@@ -59,6 +64,7 @@ pub(super) struct Loader<'a, To, From> {
     output: String,
     has_responded: bool,
     uses_sudo: bool,
+    may_compress: bool,
     /// Exclusive permission to try sudo passwords. Held while sudo checks them.
     password_session: Option<PasswordSession<'a>>,
 }
@@ -78,8 +84,13 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             output: String::new(),
             has_responded: false,
             uses_sudo: false,
+            may_compress: false,
             password_session: None,
         }
+    }
+
+    pub(super) fn compressing(self, may_compress: bool) -> Self {
+        Loader { may_compress, ..self }
     }
 
     /// Runs the loader script, and handles its requests for sudo, passwords and the binary. Returns
@@ -94,7 +105,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         };
         let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo_mode);
         self.send(lines.as_bytes()).await?;
-        let mut to_upload = None;
+        let (mut to_upload, mut has_gzip) = (None, false);
         for _ in 0..RESPONSES_MAX {
             let response = self.next_response().await?;
             match Vec::from_iter(response.split_whitespace())[..] {
@@ -111,6 +122,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                     self.output.clear();
                     self.send(format!("{password}\n").as_bytes()).await?;
                 }
+                ["has-gzip"] => has_gzip = true,
                 ["found", arch, ref digest @ ..] => {
                     self.uses_sudo = false;
                     if let Some(password_session) = self.password_session.take() {
@@ -119,15 +131,17 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                     let host_binary = release::host_binary(&self.destination.binary, arch);
                     let host_binary =
                         host_binary.map_err(|error| error.on(&*self.destination.name))?;
-                    let line = match digest.first() {
-                        Some(digest) if host_binary.digest == *digest => "installed".to_owned(),
-                        _ => to_upload.insert(host_binary).bytes.len().to_string(),
-                    };
-                    self.send(format!("{line}\n").as_bytes()).await?;
+                    let mut format = "installed";
+                    if digest.first() != Some(&&*host_binary.digest) {
+                        let compresses = has_gzip && self.may_compress;
+                        format = if compresses { "gzip" } else { "plain" };
+                        to_upload = Some(self.pack(host_binary, compresses).await?);
+                    }
+                    self.send(format!("{format}\n").as_bytes()).await?;
                 }
-                ["send"] => match to_upload.clone() {
-                    Some(to_upload) => self.send(&to_upload.bytes).await?,
-                    None => break,
+                ["send"] => match &to_upload {
+                    Some(bytes) if self.upload(bytes).await? => {}
+                    _ => break,
                 },
                 [GREETING, version] if version == VERSION.to_string() => return Ok(()),
                 [GREETING, version] => return Err(self.protocol_mismatch(version)),
@@ -141,6 +155,39 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                  directory must have free space and allow execution",
             ),
         })
+    }
+
+    async fn pack(&self, binary: Arc<HostBinary>, compresses: bool) -> Result<Arc<[u8]>> {
+        if !compresses {
+            return Ok(binary.bytes.clone());
+        }
+        let name = binary.digest.clone();
+        let packed = uploads::compressed(&name, move || Ok(binary.bytes.to_vec())).await;
+        packed.map_err(|cause| self.error(Kind::Internal).because(cause))
+    }
+
+    /// Sends the binary in pieces, each when the script asks for it. Returns false if it stops
+    /// asking.
+    async fn upload(&mut self, bytes: &[u8]) -> Result<bool> {
+        let _permit = uploads::permit().await;
+        let (began, mut piece_bytes, mut sent) = (Instant::now(), PIECE_BYTES_MIN, 0);
+        while sent < bytes.len() {
+            let (piece_began, piece) =
+                (Instant::now(), &bytes[sent..bytes.len().min(sent + piece_bytes)]);
+            self.send(&[format!("{}\n", piece.len()).as_bytes(), piece].concat()).await?;
+            if self.next_response().await?.trim() != "send" {
+                return Ok(false);
+            }
+            sent += piece.len();
+            piece_bytes = match piece_began.elapsed() < QUICK_PIECE {
+                true => 2 * piece_bytes,
+                false => PIECE_BYTES_MIN.max(piece_bytes / 2),
+            };
+            if began.elapsed() > QUICK_PIECE {
+                uploads::report_login(&self.destination.name, sent as u64, bytes.len() as u64);
+            }
+        }
+        self.send(b"0\n").await.map(|()| true)
     }
 
     /// Tells the shell to retry sudo, provided that sudo failed only for lack of a password and the
@@ -183,10 +230,8 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     /// Writes `bytes` to the shell. A failed write is not treated as an error, because the host's
     /// response explains the failure better.
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
-        let time_limit =
-            RESPONSE_TIMEOUT + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
-        let sent = timeout(time_limit, self.to.write_all(bytes)).await;
-        sent.map(drop).map_err(|_| self.timeout_error(time_limit))
+        let sent = timeout(RESPONSE_TIMEOUT, self.to.write_all(bytes)).await;
+        sent.map(drop).map_err(|_| self.timeout_error(RESPONSE_TIMEOUT))
     }
 
     /// Returns the next output line that carries our random marker, with the marker stripped, or

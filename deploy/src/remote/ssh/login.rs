@@ -44,20 +44,32 @@ pub(super) struct Connection {
 impl Connection {
     /// Logs in to the host, using a temporary ssh configuration file. `key_files` holds the
     /// configuration lines that specify the known_hosts files. With [`HostKeys::AcceptNew`], ssh
-    /// adds unknown keys to the first `UserKnownHostsFile`.
+    /// adds unknown keys to the first `UserKnownHostsFile`. `via` is the control socket of a login to
+    /// the last jump host. Without it, ssh logs in to any jump hosts itself.
     pub(super) async fn open(
         destination: &Destination,
         key_files: &str,
         host_keys: HostKeys,
+        via: Option<&Path>,
     ) -> Result<Connection> {
         let Ssh { user, port, identity_file, jump, connect_timeout, .. } = &destination.ssh;
         let directory = private_dir()?;
         let config = directory.path().join("config");
-        let text = configuration(&destination.ssh, key_files, host_keys);
+        // This line comes first, so that it overrides `ProxyJump`. If the socket is gone, the inner
+        // `ProxyCommand` prevents a new connection.
+        let proxy = via.map(|socket| {
+            let ssh = "ssh -F /dev/null -o ProxyCommand=false";
+            format!("ProxyCommand {ssh} -S {} -W '[%h]:%p' jump-host\n", socket.display())
+        });
+        let text =
+            proxy.unwrap_or_default() + &configuration(&destination.ssh, key_files, host_keys);
         fs::write(&config, text).map_err(temp_file_error)?;
 
         let mut builder = SessionBuilder::default();
-        builder.config_file(config).control_directory(&directory).jump_hosts(jump);
+        builder.config_file(config).control_directory(&directory);
+        if via.is_none() {
+            builder.jump_hosts(jump);
+        }
         builder.control_persist(ControlPersist::IdleFor(IDLE_SECONDS));
         builder.known_hosts_check(match host_keys {
             HostKeys::Strict => KnownHosts::Strict,
@@ -86,6 +98,20 @@ impl Connection {
         })?;
         Ok(Connection { ssh: Arc::new(ssh), _idle_client: idle_client, _dir: directory })
     }
+
+    pub(super) fn socket(&self) -> &Path {
+        self.ssh.control_socket()
+    }
+
+    /// Returns what ssh has logged. The `openssh` crate puts that file next to the socket.
+    pub(super) fn log(&self) -> String {
+        config::text::read_lossy(&self.socket().with_file_name("log")).unwrap_or_default()
+    }
+}
+
+/// Returns whether an ssh process still serves this control socket.
+pub(super) fn is_listening(socket: &Path) -> bool {
+    UnixStream::connect(socket).is_ok()
 }
 
 /// Runs `work` with SIGINT blocked in the current thread, so that any processes it starts inherit

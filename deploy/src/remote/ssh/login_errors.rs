@@ -98,13 +98,7 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
             error.hint("ssh rejects configuration files that others can write to: run `chmod go-w` on the \
                  file")
         }
-        LoginFailure::Unreachable if !destination.ssh.jump.is_empty() => {
-            // A jump host's key may be the cause, but we cannot tell, because the log of its ssh
-            // process is not available.
-            let keys = message!(Verb::Trust.on(name), " checks the keys of the jump hosts");
-            error.hint(unreachable_hint(destination)).and_hint(keys)
-        }
-        LoginFailure::Unreachable => error.hint(unreachable_hint(destination)),
+        LoginFailure::Unreachable | LoginFailure::JumpHost => error.hint(unreachable_hint(destination)),
     }
 }
 

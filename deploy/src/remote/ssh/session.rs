@@ -13,21 +13,24 @@ use paxos_host::protocol::{
     Request, SILENCE_MAX,
 };
 use ring::digest::{Context, SHA256};
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::channel::{Channel, LONG_BYTES_MAX, Payload, Receiver};
 use super::configuration::Options;
 use super::destination::Destination;
-use super::known_hosts;
-use super::login::Connection;
+use super::login::{Connection, is_listening};
+use super::pool::Pool;
 use super::text::excerpt;
+use super::{hops, known_hosts, uploads};
 use crate::digest;
 use crate::error::{Error, Kind, LoginFailure, Result};
 use crate::remote::diagnosis;
 
 /// Extra time added to a request's timeout, to allow for the round trip.
 const GRACE: Duration = Duration::from_secs(5);
+
+pub(super) static SHARED: Pool<Session> = Pool::new();
 
 /// Called during a transfer with the number of bytes transferred so far and the total.
 pub type OnProgress<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
@@ -39,6 +42,7 @@ pub struct Session(Arc<Shared>);
 struct Shared {
     transport: Mutex<Transport>,
     destination: Destination,
+    is_distant: bool,
 }
 
 struct Transport {
@@ -93,24 +97,35 @@ impl Session {
     /// Logs in, and starts `paxos-host`.
     pub async fn connect(destination: &Destination) -> Result<Session> {
         let options = Options::of(destination).await?;
-        let key_files = options.key_files_with(&destination.ssh.known_hosts);
-        let log_in = || Connection::open(destination, &key_files, HostKeys::Strict);
-        // ssh does not report why a login to a jump host failed, so with a jump host any failure
-        // may be due to a new key.
-        let has_jump_host = options.get("proxyjump").is_some();
+        let log_in = || hops::log_in(destination, &options);
         let accepts_new = destination.ssh.host_keys == HostKeys::AcceptNew;
-        let may_be_new =
-            |error: &Error| has_jump_host || error.login == Some(LoginFailure::UnknownKey);
         let connection = match log_in().await {
-            Err(error) if accepts_new && may_be_new(&error) => {
+            Err(error) if accepts_new && error.login == Some(LoginFailure::UnknownKey) => {
                 known_hosts::record_new(destination).await?;
                 log_in().await?
             }
             outcome => outcome?,
         };
-        let channel = Some(Channel::open(&connection, destination).await?);
-        let transport = Mutex::new(Transport { channel, connection });
-        Ok(Session(Arc::new(Shared { transport, destination: destination.clone() })))
+        let channel = Channel::open(&connection, destination).await?;
+        let (is_distant, destination) = (channel.is_distant, destination.clone());
+        let transport = Mutex::new(Transport { channel: Some(channel), connection });
+        Ok(Session(Arc::new(Shared { transport, destination, is_distant })))
+    }
+
+    /// Like [`Session::connect`], but reuses the session from an earlier call while it works.
+    pub async fn shared(destination: &Destination) -> Result<Session> {
+        let mut key = destination.clone();
+        key.ssh.connect_timeout = Duration::ZERO;
+        SHARED.get(key, Session::is_alive, Box::pin(Session::connect(destination))).await
+    }
+
+    /// Returns whether [`Session::shared`] has been called for this host.
+    pub fn is_shared(name: &str) -> bool {
+        SHARED.has(|destination| destination.name == name)
+    }
+
+    fn is_alive(&self) -> bool {
+        self.0.transport.try_lock().map_or(true, |it| is_listening(it.connection.socket()))
     }
 
     pub(crate) async fn suspend(&self) -> SuspendedSession<'_> {
@@ -160,10 +175,20 @@ impl Session {
         progress: OnProgress<'_>,
     ) -> Result<()> {
         let unreadable = |error: io::Error| self.error(Kind::Usage, action).because(error);
-        let file = tokio::fs::File::open(local).await.map_err(unreadable)?;
-        let bytes = file.metadata().await.map_err(unreadable)?.len();
-        let put = Put { place, bytes, digest: digest.to_owned() };
-        let payload: Payload<'_> = (&mut file.take(bytes), &|sent| progress(sent, bytes));
+        let is_compressed = self.0.is_distant && matches!(place, PutTarget::Release);
+        let (bytes, mut source): (u64, Box<dyn AsyncRead + Send + Unpin>) = if is_compressed {
+            let (name, path) = (local.display().to_string(), local.to_owned());
+            let packed = uploads::compressed(&name, || std::fs::read(path)).await;
+            let packed = packed.map_err(unreadable)?;
+            (packed.len() as u64, Box::new(io::Cursor::new(packed)))
+        } else {
+            let file = tokio::fs::File::open(local).await.map_err(unreadable)?;
+            let bytes = file.metadata().await.map_err(unreadable)?.len();
+            (bytes, Box::new(file.take(bytes)))
+        };
+        let put = Put { place, bytes, is_compressed, digest: digest.to_owned() };
+        let payload: Payload<'_> = (&mut source, &|arrived| progress(arrived, bytes));
+        let _permit = uploads::permit().await;
         self.exchange(action, put, Some(payload), &mut Collector::expecting_no_data()).await
     }
 
@@ -226,9 +251,10 @@ impl Session {
             None => Box::pin(Channel::open(&transport.connection, &self.0.destination)).await?,
         };
         let time_limit = request.timeout();
+        // The channel enforces the timeouts of an upload, which has no fixed deadline.
+        let with_grace = if payload.is_some() { Duration::MAX } else { time_limit + GRACE };
         let exchanged =
-            tokio::time::timeout(time_limit + GRACE, channel.exchange(&request, payload, receiver))
-                .await;
+            tokio::time::timeout(with_grace, channel.exchange(&request, payload, receiver)).await;
         let timeout_error =
             || io::Error::other(format!("the host did not respond within {time_limit:?}"));
         let response = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(|cause| {

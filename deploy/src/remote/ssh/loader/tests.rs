@@ -44,6 +44,7 @@ struct Host {
     destination: Destination,
     /// The uid to log in as, if it differs from the test's own.
     uid: Option<u32>,
+    is_distant: bool,
 }
 
 #[derive(Debug)]
@@ -70,7 +71,7 @@ impl Host {
             privileges: Privileges::Login,
             ..Destination::of(&inventory, &inventory.hosts[0])
         };
-        Host { home, destination, uid: None }
+        Host { home, destination, uid: None, is_distant: false }
     }
 
     /// Returns a host whose ssh user is not root and cannot create the node's directories.
@@ -106,7 +107,8 @@ impl Host {
         let mut shell = command.spawn().unwrap();
         let mut to = shell.stdin.take().unwrap();
         let mut from = BufReader::new(shell.stdout.take().unwrap());
-        Loader::new(&self.destination, MARKER, &mut to, &mut from).load().await?;
+        let loader = Loader::new(&self.destination, MARKER, &mut to, &mut from);
+        loader.compressing(self.is_distant).load().await?;
         Ok(Login { to, from, _shell: shell })
     }
 }
@@ -204,7 +206,7 @@ async fn binary_starts_with_busybox_tools() {
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
 async fn full_and_noexec_temporary_directories_are_skipped() {
-    let host = Host::new();
+    let host = Host { is_distant: true, ..Host::new() };
     let two = "mount -t tmpfs -o size=4k none /tmp && mount -t tmpfs -o noexec none /var/tmp";
     let mounts = format!("{two} && mount -t tmpfs none /dev/shm");
     let Some(login) = log_in_after(&host, &mounts).await else { return };
