@@ -27,6 +27,9 @@ pub struct Global {
     pub inventory: PathBuf,
     #[arg(skip)]
     pub source: Source,
+    /// True if the command changes the cluster.
+    #[arg(skip)]
+    pub is_change: bool,
     /// Select only the nodes with these names.
     #[arg(short, long, global = true, value_name = "NAME,…", value_delimiter = ',')]
     pub node: Vec<String>,

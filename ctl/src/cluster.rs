@@ -13,7 +13,8 @@ pub use connection::{
     errors_of_selected, fail_if_skipped, max_parallel, skipped_json,
 };
 pub use inventory::{
-    is_run_dir, load_inventory, load_inventory_quietly, parse_ssh_address, show_insecure,
+    is_run_dir, load_inventory, load_inventory_quietly, load_inventory_with, parse_ssh_address,
+    show_insecure,
 };
 pub use selection::{ensure_no_selection, select, select_all, select_by_kind, select_or_nodes};
 

@@ -111,7 +111,7 @@ pub enum Run {
     /// Roll back to the previous release and settings.
     ///
     /// Restarts the nodes one at a time, leader last. If only some nodes have the new release, only
-    /// those are rolled back. Selected nodes that are down are started. Users, `clients` and
+    /// those are rolled back. Gateways and the monitor follow if they had the same release. Selected nodes that are down are started. Users, `clients` and
     /// `scrape_from` are not changed. Asks for confirmation; pass --yes in scripts.
     Rollback(start::Options),
     Exec(exec::Args),
@@ -150,6 +150,18 @@ impl Verb {
                     Data::Import(_) | Data::Export(_) | Data::Debug(debug::DebugCommand::Memory(_))
                 )
         )
+    }
+
+    /// Returns true for commands that need the release of `paxosctl` that the inventory pins.
+    pub fn changes_cluster(&self) -> bool {
+        match self {
+            Verb::SetUp(SetUp::User(args)) => args.changes_users(),
+            Verb::SetUp(verb) => matches!(verb, SetUp::Up(_) | SetUp::Bootstrap(_)),
+            Verb::Run(verb) => !matches!(verb, Run::Here(_) | Run::Gateway(_) | Run::Exec(_)),
+            Verb::Members(_) => true,
+            Verb::Data(verb) => matches!(verb, Data::Restore(_) | Data::Recover(_) | Data::Skip(_)),
+            Verb::Inspect(_) | Verb::Completions(_) | Verb::Man | Verb::Loopback(_) => false,
+        }
     }
 
     #[rustfmt::skip]

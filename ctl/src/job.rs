@@ -6,6 +6,8 @@ use std::pin::Pin;
 use std::process::{ExitCode, Termination};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
 pub use self::context::{Context, merge, plan_progress, progress};
 use crate::cli::Global;
 use crate::error::{self, Error, Kind, Result};
@@ -13,6 +15,7 @@ use crate::ui::{self, Interrupt};
 
 /// Grace period for the current step after `--timeout` expires.
 const TIMEOUT_GRACE_PERIOD: Duration = Duration::from_secs(5);
+const OPEN_FILES: u64 = 4_096;
 /// Stack size per thread. It is enough for the most deeply nested TOML that the parser accepts from
 /// a host: 80 tables, each with an 80-part key. Unused stack consumes no memory.
 pub const STACK_BYTES: usize = 64 << 20;
@@ -63,6 +66,7 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
     if global.verbose > 1 {
         ui::start_tracing();
     }
+    raise_open_file_limit();
     deploy::remote::ssh::sudo::set_prompt(ui::ask_sudo_password);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -76,7 +80,15 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
         interrupt: Interrupt::default(),
         started_at: Instant::now(),
     };
-    let outcome = runtime.block_on(supervise(job(&context), name, &context));
+    let ui = context.ui.clone();
+    deploy::remote::ssh::observe_logins(Box::new(move |host, done, total| {
+        ui.bar(host, "copy paxos-host", done, total, ui::Unit::Bytes);
+    }));
+    let outcome = runtime.block_on(async {
+        let outcome = supervise(job(&context), name, &context).await;
+        deploy::remote::ssh::close_all();
+        outcome
+    });
     // Dropping the tasks closes their ssh connections. Wait only briefly, because a thread may be
     // blocked reading stdin.
     runtime.shutdown_timeout(Duration::from_millis(200));
@@ -85,6 +97,16 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
         context.ui.show_error(&error);
         error::exit_code(error.kind)
     })
+}
+
+/// A command needs about six files for each host, and the usual soft limit is 1 024.
+fn raise_open_file_limit() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = OPEN_FILES.min(maximum.unwrap_or(u64::MAX));
+    if current.is_some_and(|current| current < wanted) {
+        // Ignore errors: few inventories need the higher limit.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
+    }
 }
 
 /// Runs the command until it completes, or until Ctrl-C or `--timeout` stops it.

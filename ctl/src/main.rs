@@ -36,6 +36,7 @@ fn parse_and_run() -> ExitCode {
         Some(ValueSource::EnvVariable) => Source::Variable,
         _ => Source::Option,
     };
+    cli.global.is_change = cli.verb.changes_cluster();
     if let Verb::Loopback(_) = cli.verb {
         cli.global.inventory = cli::DEFAULT_INVENTORY.into();
     }

@@ -370,6 +370,8 @@ impl Ui {
     pub fn bar(&self, name: &str, label: &str, done: u64, total: u64, unit: Unit) {
         if self.stderr_is_live {
             live::bar(name, &format!("{name:12} {label}"), done, total, unit);
+        } else if live::is_line_due(name, done < total) {
+            self.say(format!("{name}: {label}: {}%", (100 * done).checked_div(total).unwrap_or(0)));
         }
     }
 }

@@ -6,7 +6,7 @@ pub mod backup_job;
 pub mod certificates;
 pub(crate) mod custom_files;
 pub mod embedded;
-pub(crate) mod environment;
+pub mod environment;
 pub mod portable;
 pub mod release;
 pub mod render;

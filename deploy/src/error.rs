@@ -50,6 +50,8 @@ pub enum LoginFailure {
     Slow,
     /// ssh could not connect to the host.
     Unreachable,
+    /// ssh could not connect to a jump host, so nothing is known about the host.
+    JumpHost,
 }
 
 #[derive(Clone, Debug)]

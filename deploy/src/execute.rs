@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use api::messages::message;
+use paxos_host::protocol::TestReboot;
 
 use self::run::Run;
 use self::steps::{
@@ -24,7 +25,8 @@ use crate::remote::fleet::{Fleet, Member};
 use crate::remote::lock::{self, Holder};
 
 /// Fails if the plan starts a service that cannot work: its ports are taken or its alert
-/// configuration is invalid. The planner cannot make these checks, because they need further
+/// configuration is invalid. Also fails if its host may not be rebooted as planned.
+/// The planner cannot make these checks, because they need further
 /// requests to the host.
 pub async fn ensure_can_start(
     inventory: &hosts::Inventory,
@@ -35,6 +37,9 @@ pub async fn ensure_can_start(
     let starts = plan.steps.contains(&Step::Start);
     if starts && facts.process.is_none() {
         preflight::ensure_ports_available(member).await?;
+    }
+    if plan.reboots() {
+        member.call("reboot the host", TestReboot).await?;
     }
     // A rollback restores the previous settings, so the inventory's settings do not apply.
     if (starts || plan.restarts()) && !plan.is_rollback() {

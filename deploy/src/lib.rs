@@ -6,6 +6,7 @@
 //! 3. [`plan`] computes the steps from that state to the desired one, without touching any host.
 //! 4. [`execute`] runs those steps.
 //!
+//! [`driver`] takes each change through the last three.
 //! [`artifacts`] provides the files that are installed on the hosts. [`manage`] handles users,
 //! backups and other operations that install nothing.
 //!
@@ -13,6 +14,7 @@
 
 pub mod artifacts;
 pub mod discovery;
+pub mod driver;
 pub mod error;
 pub mod execute;
 pub mod local_file;

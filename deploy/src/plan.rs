@@ -37,6 +37,7 @@ mod skip;
 mod step;
 mod store_version;
 mod up;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,17 +58,21 @@ use addresses::Addresses;
 pub use drift::{difference, replacement_hint, warnings};
 pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
+pub(crate) use operation::ensure_unchanged;
 pub use operation::{Group, MemberChange, Operation, Request, Stage};
 pub use operators::{NamedChanges, Transition, UndoneChange};
+pub(crate) use reboot::is_rebooted_with_nodes;
 pub use reboot::reboot;
 pub use restore::{interrupted_restore, read_disks, restore, wrong_clock_risk};
 pub use risks::{Risk, RiskKind};
 pub use schedule::ScheduledStep;
+pub(crate) use service::returns_to;
 pub use show::{Line, short_lines};
 pub use skip::skip;
 pub use step::{Activation, Sign, Step};
 pub use store_version::finish;
 pub use up::up;
+pub use versions::VersionChange;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Plan {
@@ -95,6 +100,9 @@ pub struct Plan {
     #[serde(skip)]
     pub has_services: bool,
     pub notes: Vec<Message>,
+    /// The changes of the version number. See [`Plan::compare_versions`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub versions: BTreeSet<VersionChange>,
     /// The newer store version that this plan makes available but does not enable. `up --finish`
     /// enables it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -304,6 +312,7 @@ impl Plan {
             has_unread_hosts: inventory.hosts.iter().any(|host| !facts.contains_key(&host.id)),
             has_services: !inventory.services.is_empty(),
             notes: drift::warnings(inventory, facts),
+            versions: BTreeSet::new(),
             unfinished_store_version: None,
             keeps_plaintext: false,
             undone: Vec::new(),

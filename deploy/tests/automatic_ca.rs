@@ -66,6 +66,7 @@ impl Site {
             operator: "ann".to_owned(),
             is_recorded: false,
             is_dry_run: false,
+            nodes_release: None,
         };
         let draft = request.draft(Group::Nodes, &self.world.facts).unwrap();
         request.review(Group::Nodes, draft, &self.world.facts).unwrap()

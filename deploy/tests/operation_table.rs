@@ -103,6 +103,16 @@ impl Case {
 
     fn provoke(&mut self, kind: RiskKind) {
         match kind {
+            RiskKind::Downgrade => {
+                use_release(&mut self.world, "b");
+                for release in self.world.releases.values_mut() {
+                    release.version = "0.4.0".parse().ok();
+                }
+                for facts in self.world.facts.values_mut() {
+                    facts.versions.insert("a".repeat(12), "0.10.0".parse().unwrap());
+                    facts.versions.insert("0".repeat(12), "0.9.0".parse().unwrap());
+                }
+            }
             RiskKind::Disconnect => {
                 use_release(&mut self.world, "b");
                 if let Some(status) = &mut self.facts().service_status {
@@ -198,13 +208,13 @@ impl Case {
                 .iter()
                 .chain([&self.host].into_iter().filter(|it| !it.is_node()))
                 .collect(),
-            // A rollback includes gateways and the monitor only if hosts are selected explicitly,
-            // for example with `-l`.
+            // Without a selection, a rollback would depend on the nodes' release.
             has_selection: matches!(operation, Operation::RollBack),
             named_hosts: &[],
             operator: "ann".to_owned(),
             is_recorded: false,
             is_dry_run: false,
+            nodes_release: None,
         };
         let stage = if self.host.is_node() { Stage::Nodes } else { Stage::Services };
         let group: Group<'_> = request.groups(stage).pop()?;
@@ -315,6 +325,9 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     disconnect node          -        -        -        -        -        -        -        -        -        -        -        -
     disconnect gateway       ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
     disconnect monitor       -        -        .        -        -        .        -        -        -        -        -        .
+    downgrade node           ASKS     -        -        -        -        -        -        -        -        ASKS     ASKS     -
+    downgrade gateway        ASKS     -        .        -        -        .        -        -        -        -        -        .
+    downgrade monitor        ASKS     -        .        -        -        .        -        -        -        -        -        .
     empty-cluster node       ASKS     no       no       no       no       no       no       -        -        no       -        no
     empty-cluster gateway    -        -        .        no       no       .        no       -        -        -        -        .
     empty-cluster monitor    -        -        .        no       no       .        no       -        -        -        -        .

@@ -113,6 +113,7 @@ impl World {
             digest: "a".repeat(64),
             bytes: 1 << 20,
             store_versions: None,
+            version: None,
             local_only: None,
         };
         let facts = (1..=3)

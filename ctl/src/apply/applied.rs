@@ -1,107 +1,34 @@
-//! The outcome of an operation, and how it is reported.
+//! Reports the outcome of an operation.
 
-use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 
 use api::format::summarize_names;
 use api::messages::{Command, Verb, message};
-use deploy::plan::{Group, Plan, Request, RiskKind};
-use hosts::{Host, Inventory};
+use deploy::driver;
+use deploy::plan::{Plan, RiskKind};
 use serde_json::{Value, json};
 
-use super::GroupPlan;
 use crate::cluster;
 use crate::error::{self, Error, Kind, Result};
 use crate::job::{Context, merge};
 
-pub struct Applied<'a> {
-    /// The plan that was executed on the nodes or, if nothing changed, the plan that was shown.
-    pub plan: Plan,
-    /// The ID of the entry in the nodes' audit logs. `None` if no node was changed.
-    pub audit_id: Option<String>,
-    selected_nodes: Vec<&'a Host>,
-    /// One error for each selected node that could not be reached or read.
-    skipped_nodes: Vec<Error>,
-    /// The non-empty service plans, by service name.
-    service_plans: BTreeMap<String, Plan>,
-    /// True once execution has started for any service.
-    pub(super) has_changed_services: bool,
-    /// One error for each service that did not complete.
-    pub(super) failed_services: Vec<Error>,
-    /// Names of the services whose start or restart was postponed, grouped by the risk that the
-    /// user declined.
-    pub(super) postponed: BTreeMap<RiskKind, Vec<String>>,
-    /// The gateways in `postponed` that `up` did not upgrade. They make the command partly done.
-    pub(super) postponed_upgrades: Vec<String>,
+pub struct Applied<'a>(pub(super) driver::Applied<'a>);
+
+impl<'a> Deref for Applied<'a> {
+    type Target = driver::Applied<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
-impl<'a> Applied<'a> {
-    pub(super) fn new(request: &Request<'a>) -> Applied<'a> {
-        Applied {
-            plan: Plan::empty(request.desired.inventory),
-            audit_id: None,
-            selected_nodes: request.selected_nodes(),
-            skipped_nodes: Vec::new(),
-            service_plans: BTreeMap::new(),
-            has_changed_services: false,
-            failed_services: Vec::new(),
-            postponed: BTreeMap::new(),
-            postponed_upgrades: Vec::new(),
-        }
+impl DerefMut for Applied<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
     }
+}
 
-    /// Records a plan before it is shown.
-    pub(super) fn record_planned(&mut self, planned: &GroupPlan<'_>) {
-        match planned.group {
-            Group::Nodes => self.record_node_plan(planned),
-            Group::Service(_) if planned.plan.is_empty() => {}
-            Group::Service(host) => {
-                self.service_plans.insert(host.name.clone(), planned.plan.clone());
-            }
-        }
-    }
-
-    /// Records the executed node plan and its audit log ID. Does nothing for a service, because the
-    /// output always uses the service plan that the user was shown.
-    pub(super) fn record_executed(&mut self, planned: &GroupPlan<'_>, audit_id: String) {
-        if let Group::Nodes = planned.group {
-            self.record_node_plan(planned);
-            self.audit_id = Some(audit_id);
-        }
-    }
-
-    fn record_node_plan(&mut self, planned: &GroupPlan<'_>) {
-        self.plan = planned.plan.clone();
-        self.skipped_nodes =
-            cluster::errors_of_selected(&self.selected_nodes, planned.host_errors.clone());
-    }
-
-    /// Handles a failure in the host group `group`. A node failure aborts the operation; a service
-    /// failure is only recorded.
-    pub(super) fn fail(&mut self, group: Group<'_>, error: Error) -> Result<()> {
-        let Group::Service(host) = group else { return Err(error) };
-        self.failed_services.push(error.on(&*host.name));
-        Ok(())
-    }
-
-    pub(super) fn has_failed_on(&self, service: Option<&Host>) -> bool {
-        let name = service.map(|host| host.name.as_str());
-        self.failed_services.iter().any(|error| error.host.as_deref() == name)
-    }
-
-    pub(super) fn has_reached_nodes_and_gateways(&self, inventory: &Inventory) -> bool {
-        self.skipped_nodes.is_empty()
-            && !inventory.gateways().any(|it| self.has_failed_on(Some(it)))
-    }
-
-    /// Returns whether the operation left no service unfinished.
-    pub fn is_complete(&self) -> bool {
-        self.postponed_upgrades.is_empty() && self.failed_services.is_empty()
-    }
-
-    pub fn has_differences(&self) -> bool {
-        self.plan.differs() || !self.service_plans.is_empty()
-    }
-
+impl Applied<'_> {
     /// Downgrades service failures to warnings and ignores skipped nodes, for operations that can
     /// succeed without some hosts.
     pub fn tolerate_failures(&mut self, context: &Context) {
@@ -171,7 +98,7 @@ impl<'a> Applied<'a> {
             json["plan"] = json!(self.plan);
         }
         if !self.service_plans.is_empty() {
-            let describe = |(name, plan): (&String, &Plan)| json!({ "name": name, "steps": plan.schedule(), "risks": plan.risks });
+            let describe = |(name, plan): (&String, &Plan)| json!({ "name": name, "steps": plan.schedule(), "risks": plan.risks, "versions": plan.versions });
             json["companions"] = self.service_plans.iter().map(describe).collect();
         }
         if self.has_changed_services {

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::format::{pluralize, summarize_names};
-use deploy::plan::{Group, Line, Operation, Plan, Risk, RiskKind, Sign, short_lines};
+use deploy::driver::GroupPlan;
+use deploy::plan::{Group, Line, Operation, Plan, Risk, Sign, short_lines};
 use hosts::{Inventory, Role};
 
-use super::GroupPlan;
-use crate::error::{Error, Kind, Result};
+use crate::error::Result;
 use crate::job::Context;
 use crate::ui::{Style, Ui};
 
@@ -78,56 +78,6 @@ fn colorize_plan(context: &Context, lines: &[Line]) -> String {
     text
 }
 
-/// The user's decision on the risks of a plan.
-pub(super) enum Consent {
-    Given,
-    /// The user did not accept this risk, so starting the service is left to a later command. This
-    /// is not an error.
-    Postponed(RiskKind),
-    Declined(Error),
-}
-
-/// Returns each plan with the user's decision on its risks. Plans with the same risks share one
-/// prompt, and there is no prompt for the `accepted` risks. For a service selected with `-n` or
-/// `-l`, declining a risk is an error instead of postponing the start.
-pub(super) fn ask_about_risks<'a>(
-    context: &Context,
-    plans: Vec<GroupPlan<'a>>,
-    accepted: &[Risk],
-    has_selection: bool,
-) -> Vec<(GroupPlan<'a>, Consent)> {
-    let mut earlier_answers: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
-    let mut ask_once = |risks| {
-        earlier_answers.entry(risks).or_insert_with_key(|it| confirm_risks(context, it)).clone()
-    };
-    let mut decisions = Vec::new();
-    for planned in plans {
-        let is_service = matches!(planned.group, Group::Service(_));
-        let is_postponable =
-            |it: &Risk| is_service && !has_selection && it.kind.postponement_reason().is_some();
-        let (postponable, unavoidable): (BTreeSet<_>, _) = planned
-            .plan
-            .risks
-            .iter()
-            .filter(|it| !accepted.contains(it))
-            .cloned()
-            .partition(is_postponable);
-        let consent = if let Err(error) = ask_once(unavoidable) {
-            // Scripts rely on the `GUARD` exit code when a service's risks are declined.
-            let kind = if is_service { Kind::Guard } else { error.kind };
-            Consent::Declined(Error { kind, ..error })
-        } else if let Some(&Risk { kind, .. }) = postponable.first()
-            && ask_once(postponable).is_err()
-        {
-            Consent::Postponed(kind)
-        } else {
-            Consent::Given
-        };
-        decisions.push((planned, consent));
-    }
-    decisions
-}
-
 /// Asks the user to accept each of `risks` that `--allow` does not cover. `--yes` does not skip
 /// this prompt.
 pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
@@ -177,11 +127,13 @@ pub(super) fn confirm_services(
 ) -> Result<()> {
     let verb = match operation {
         Operation::Restart | Operation::RollBack => "Restart",
+        Operation::Reboot { .. } => "Reboot the machines of",
         Operation::Stop { .. } => "Stop",
         Operation::Destroy => "Remove",
         _ => return Ok(()),
     };
-    let has_gateway = plans.iter().any(|it| it.plan.role == Role::Gateway);
+    let has_gateway =
+        plans.iter().any(|it| it.plan.role == Role::Gateway && !it.plan.hosts[0].keeps_clients());
     let effect = if has_gateway { "Gateway clients will be disconnected. " } else { "" };
     ui.confirm(&format!("{effect}{verb} {}?", summarize_host_names(plans)))
 }

@@ -1,5 +1,6 @@
 //! Lets a `paxosctl` command connect and authenticate to the nodes as a Redis client.
 
+use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
 use api::format::sanitize_text;
@@ -14,7 +15,7 @@ use crate::error::{Error, Kind, Result};
 /// The user and password options for Redis authentication.
 #[derive(Debug, clap::Args)]
 pub struct AuthOptions {
-    /// User to authenticate as [default: no authentication].
+    /// User to authenticate as [default: the one that the password belongs to].
     #[arg(long, value_name = "NAME", env = "PAXOS_USER")]
     user: Option<String>,
     /// Environment variable to read the password from.
@@ -44,16 +45,25 @@ impl AuthOptions {
         })
     }
 
-    /// Returns the user name and password, or `None` if no user was specified.
+    pub fn has_user(&self) -> bool {
+        self.user.is_some()
+    }
+
+    /// Returns the user name and password, or `None` if neither was specified.
     pub fn credentials(&self) -> Result<Option<(String, String)>> {
         let password = if self.password_stdin {
-            let mut text = String::new();
-            std::io::stdin().read_line(&mut text).map_err(|cause| {
+            let (mut stdin, mut line) =
+                (io::stdin().lock().take(config::text::BYTES_MAX + 1), Vec::new());
+            let text =
+                stdin.read_until(b'\n', &mut line).and_then(|_| config::text::read_from(&line[..]));
+            let text = text.map_err(|cause| {
                 Error::usage("cannot read the password from stdin").because(cause)
             })?;
             Some(text.lines().next().unwrap_or_default().to_owned())
         } else {
-            std::env::var(&self.password_env).ok()
+            // A secret store may append a line break, and CI sets a missing secret to nothing.
+            let value = std::env::var(&self.password_env).ok();
+            value.and_then(|value| value.lines().next().map(str::to_owned))
         };
         match (&self.user, password) {
             (Some(user), Some(password)) => Ok(Some((user.clone(), password))),
@@ -64,7 +74,8 @@ impl AuthOptions {
                 "set the environment variable {} to the password, or use --password-stdin",
                 self.password_env
             ))),
-            (None, _) => Ok(None),
+            // Unless a user has this name, the nodes identify the user by the password.
+            (None, password) => Ok(password.map(|password| ("default".to_owned(), password))),
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use deploy::discovery::automatic_ca::{self, InUse};
-use deploy::discovery::facts;
+use deploy::discovery::facts::{self, AllFacts};
 use deploy::remote::fleet::Fleet;
 use deploy::remote::ssh::quote_path;
 use hosts::{Certificates, Inventory};
@@ -26,8 +26,17 @@ pub async fn read_from_hosts(
         return Vec::new();
     }
     let (facts, errors) = facts::survey(nodes).await;
+    use_from(context, inventory, &facts);
+    errors
+}
+
+/// Like [`read_from_hosts`], with `facts` that have been read already.
+pub fn use_from(context: &Context, inventory: &mut Inventory, facts: &AllFacts) {
+    if inventory.automatic_ca_file().is_none() {
+        return;
+    }
     let saved = automatic_ca::saved(inventory);
-    match automatic_ca::in_use(inventory, &facts) {
+    match automatic_ca::in_use(inventory, facts) {
         InUse::Ca(certificate) => {
             if let Some(Certificates::Automatic { ca, from_hosts }) =
                 inventory.tls.as_mut().map(|tls| &mut tls.certificates)
@@ -39,7 +48,6 @@ pub async fn read_from_hosts(
         InUse::Plaintext => inventory.tls = None,
         InUse::Unknown => {}
     }
-    errors
 }
 
 /// Makes sure that this machine can authenticate the nodes. If the file is missing, reads the CA's

@@ -13,7 +13,7 @@ use crate::job::Context;
 
 /// True if `INVENTORY.created` exists and names this cluster.
 pub fn is_recorded(context: &Context, inventory: &Inventory) -> bool {
-    let found = marker_path(context).and_then(|path| fs::read_to_string(path).ok());
+    let found = marker_path(context).and_then(|path| config::text::read(&path).ok());
     found.is_some_and(|text| text.lines().next() == Some(&inventory.cluster.name))
 }
 

@@ -33,6 +33,13 @@ pub fn load_inventory(context: &Context) -> Result<Inventory> {
 
 /// Loads the inventory without printing its warnings, for commands that do not deploy it.
 pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
+    load_inventory_with(context, |path| hosts::load(path))
+}
+
+pub fn load_inventory_with(
+    context: &Context,
+    load: fn(&Path) -> Result<Inventory, hosts::Problems>,
+) -> Result<Inventory> {
     if is_run_dir(&context.global) {
         return Err(Error::usage("this command does not support `paxosctl run` clusters")
             .because("it needs an inventory of hosts that run sshd")
@@ -68,12 +75,15 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     if context.global.source == Source::Default {
         check_default_inventory(context, path)?;
     }
-    let inventory = hosts::load(path).map_err(|problems| {
+    let inventory = load(path).map_err(|problems| {
         context.ui.say_lines(problems.to_string());
         let errors = pluralize(problems.errors().count(), "error");
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
     inventory.local_files().try_for_each(check_utf8)?;
+    if context.global.is_change {
+        deploy::artifacts::release::ensure_pinned(&inventory)?;
+    }
     context.ui.set_hosts(&inventory);
     Ok(inventory)
 }

@@ -2,10 +2,12 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use api::history::Point;
+use deploy::artifacts::environment;
 use deploy::discovery::cluster_state;
 use deploy::local_file;
 use deploy::manage::backup::{CopiedSnapshot, take};
-use deploy::remote::ssh::quote_path;
+use deploy::remote::ssh::{quote, quote_path};
+use hosts::Inventory;
 use serde_json::json;
 
 use super::history::past::{self, Past};
@@ -45,6 +47,10 @@ pub struct Args {
     /// long ago, such as `10m`.
     #[arg(long, value_name = "TIME", group = "past", conflicts_with = "keep", value_parser = time::parse)]
     at: Option<u64>,
+    /// Take no backup. Print the variables in `[backup] environment` exactly as the hosts get them,
+    /// as commands for a shell's `eval`.
+    #[arg(long, conflicts_with_all = ["file", "keep", "past"])]
+    environment: bool,
     #[command(flatten)]
     source: Source,
 }
@@ -57,6 +63,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Err(Error::usage("--replaced needs --before or --at"));
     }
     let inventory = cluster::load_inventory(context)?;
+    if args.environment {
+        return print_environment(&inventory, context);
+    }
     let is_stdout = file_or_dir == Path::new("-");
     if is_stdout && (context.is_json() || context.ui.stdout_is_terminal || args.keep.is_some()) {
         return Err(Error::usage("cannot write the backup to stdout").because(
@@ -154,6 +163,23 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         ));
     }
     context.ui.say(format!("to restore this backup: {paxosctl} restore {path}"));
+    Ok(())
+}
+
+fn print_environment(inventory: &Inventory, context: &Context) -> Result<()> {
+    let path = inventory.backup.as_ref().and_then(|backup| backup.environment.as_ref());
+    let path =
+        path.ok_or_else(|| Error::usage("the inventory has no `environment` under [backup]"))?;
+    if context.ui.stdout_is_terminal {
+        return Err(Error::usage("will not print secrets on a terminal")
+            .hint("put the command into eval \"$(…)\""));
+    }
+    let variables = environment::read(path)?.ok_or_else(|| {
+        file_error("read", path)("it is missing, or this account may not read it")
+    })?;
+    for (name, value) in variables {
+        context.ui.data(format!("export {name}={}", quote(&value)));
+    }
     Ok(())
 }
 

@@ -82,11 +82,11 @@ fn node_account(host: &Host) -> Result<&str> {
 /// sent to the hosts.
 fn read_public_key(path: &Path) -> Result<String> {
     let action = "read the public key";
-    let text = std::fs::read_to_string(path).map_err(file_error(action, path))?;
+    let text = config::text::read(path).map_err(file_error(action, path))?;
     let line = text.trim();
     if line.contains("PRIVATE KEY") || line.contains('\n') || !line.contains(' ') {
         let error = file_error(action, path)("the file must contain one line with a public key");
         return Err(error.hint(format!("the public key may be in {}.pub", path.display())));
     }
-    Ok(text)
+    Ok(format!("{line}\n"))
 }

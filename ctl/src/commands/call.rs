@@ -66,6 +66,10 @@ impl Cluster {
         cluster::ca_file::ensure_known(context, &mut inventory).await?;
         let mut target =
             login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_TIMEOUT).await?;
+        if context.global.source == Source::Run && !login.has_user() {
+            // An exported password is meant for another cluster.
+            target.credentials = None;
+        }
         if target.credentials.is_some() && context.global.source == Source::Run {
             // This cluster was auto-detected, so do not send it a password: any local account could
             // bind the port of a node that is down and capture it.

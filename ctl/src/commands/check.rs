@@ -37,11 +37,18 @@ pub struct Args {
     /// With --trust, also trust hosts whose key has changed. The new key replaces the old one.
     #[arg(long, requires = "trust")]
     replace: bool,
+    /// Only validate the inventory and the files that it names. Contacts no host, and needs no ssh
+    /// key or secret.
+    #[arg(long, conflicts_with = "trust")]
+    offline: bool,
 }
 
 /// Checks this machine, then the nodes, then the gateways and the monitor. Fails if any check
 /// fails.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
+    if args.offline {
+        return check_offline(context);
+    }
     let inventory = cluster::load_inventory(context)?;
     let (nodes, service_hosts) = cluster::select_by_kind(context, &inventory)?;
     let parallel = cluster::max_parallel(context, &inventory);
@@ -61,6 +68,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     }
     let mut findings = Vec::new();
+    if let Err(error) = deploy::artifacts::release::ensure_pinned(&inventory) {
+        let message = one_line_message(&error);
+        findings.push(Finding::new("this machine", "release", Outcome::Fail, message));
+    }
     let releases = match deploy::artifacts::release::find(&inventory.cluster.binary) {
         Ok(releases) => releases,
         Err(error) => {
@@ -119,6 +130,18 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     context.ui.say(format!(
         "{hosts} can run the cluster; {warnings}, {passed} checks passed{verbose_tip}"
     ));
+    Ok(())
+}
+
+fn check_offline(context: &Context) -> Result<()> {
+    let inventory = cluster::load_inventory_with(context, |path| hosts::load_without_keys(path))?;
+    if !inventory.warnings.is_empty() {
+        context.ui.say_lines(inventory.warnings.to_string());
+    }
+    cluster::show_insecure(context, &inventory);
+    preflight::offline::check(&inventory)?;
+    let hosts = pluralize(inventory.all_hosts().count(), "host");
+    context.print(json!({ "findings": [] }), format!("{} is valid: {hosts}", inventory.origin));
     Ok(())
 }
 

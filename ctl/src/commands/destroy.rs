@@ -1,3 +1,5 @@
+mod removed;
+
 use std::path::PathBuf;
 
 use api::messages::Verb;
@@ -34,10 +36,14 @@ pub struct Args {
     /// Like --gateway, for a monitor.
     #[arg(long, value_name = "HOST", group = "unlisted")]
     monitor: Option<String>,
-    /// With --gateway or --monitor: its deploy_dir, if that was not the default.
+    /// Only delete the data and the keys of a node that has been removed from the cluster or
+    /// replaced: `[USER@]HOST[:PORT]`. The cluster must be running.
+    #[arg(long, value_name = "HOST", group = "unlisted")]
+    removed: Option<String>,
+    /// With --gateway, --monitor or --removed: its deploy_dir, if that was not the default.
     #[arg(long, value_name = "DIR", requires = "unlisted", value_parser = hosts::host_dir)]
     deploy_dir: Option<PathBuf>,
-    /// With --gateway or --monitor: its data_dir, if that was not the default.
+    /// With --gateway, --monitor or --removed: its data_dir, if that was not the default.
     #[arg(long, value_name = "DIR", requires = "unlisted", value_parser = hosts::host_dir)]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -52,6 +58,9 @@ struct Destroy<'a> {
 /// Removes the whole cluster, or only selected gateways or the monitor.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = cluster::load_inventory(context)?;
+    if let Some(address) = &args.removed {
+        return removed::run(address, &args, &inventory, context).await;
+    }
     let unlisted = unlisted_service(&inventory, &args)?;
     let mut selected = cluster::select_all(context, &inventory)?;
     if let Some(service) = &unlisted {

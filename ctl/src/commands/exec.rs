@@ -25,6 +25,9 @@ pub struct Args {
     /// with files in the data directory, because that account can modify them.
     #[arg(long)]
     as_node: bool,
+    /// Go through the hosts one at a time, in the inventory's order, and stop at the first failure.
+    #[arg(long)]
+    serial: bool,
     /// The command and its arguments. A single argument is run as a shell command line, such as 'df
     /// -h | tail -n 1'.
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
@@ -50,24 +53,45 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         [line] => line.clone(),
         words => words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "),
     };
+    let hosts = cluster::select_or_nodes(context, &inventory)?;
+    if !args.serial {
+        return run_on(&hosts, &line, &args, &inventory, context).await;
+    }
+    for (index, host) in hosts.iter().enumerate() {
+        if let Err(error) = run_on(&[host], &line, &args, &inventory, context).await {
+            let later = Vec::from_iter(hosts[index + 1..].iter().map(|host| &*host.name));
+            return Err(match later.is_empty() {
+                true => error,
+                false => error.and_hint(format!("the command was not run on {}", later.join(","))),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Runs the shell command `line` on all these hosts at once.
+async fn run_on(
+    hosts: &[&hosts::Host],
+    line: &str,
+    args: &Args,
+    inventory: &hosts::Inventory,
+    context: &Context,
+) -> Result<()> {
     let destination = |host: &hosts::Host| {
-        let mut destination = Destination::of(&inventory, host);
+        let mut destination = Destination::of(inventory, host);
         if !args.as_node {
             destination.privileges = Privileges::Login;
             destination.ssh.sudo = Some(false);
         }
         destination
     };
-    let (hosts, parallel) = (
-        cluster::select_or_nodes(context, &inventory)?,
-        cluster::max_parallel(context, &inventory),
-    );
-    let fleet = deploy::remote::fleet::connect(&hosts, parallel, destination).await;
+    let parallel = cluster::max_parallel(context, inventory);
+    let fleet = deploy::remote::fleet::connect(hosts, parallel, destination).await;
     let mut errors = fleet.unreachable.clone();
     let run_on_host = async |member: Member| {
         let seconds = args.within.as_secs().max(1);
         member
-            .call("run the command", Exec { line: line.clone(), as_node: args.as_node, seconds })
+            .call("run the command", Exec { line: line.to_owned(), as_node: args.as_node, seconds })
             .await
     };
     for (member, outcome) in fleet.each(|_| true, run_on_host).await {

@@ -80,7 +80,7 @@ fn parse_listen_address(text: &str) -> Result<SocketAddr, &'static str> {
 }
 
 fn parse_memory_limit(text: &str) -> Result<usize, &'static str> {
-    match validate::size(text.strip_suffix("iB").unwrap_or(text)) {
+    match validate::size(text) {
         Ok(bytes) if bytes >= 4 << 20 => Ok(bytes as usize),
         _ => Err("expected a size of at least 4MiB, such as 256MiB or 2GiB"),
     }

@@ -127,6 +127,7 @@ fn render(args: &Args, aliases: &Aliases<'_>) -> Result<String> {
     let random = random_hex(4)?;
     let name = args.name.clone().unwrap_or_else(|| format!("cluster-{random}"));
     Ok(TEMPLATE
+        .replace("RELEASE", env!("CARGO_PKG_VERSION"))
         .replace("RANDOM", &random)
         .replace("NAME", &name)
         .replace("# IDENTITY_FILE\n", &identity_file)

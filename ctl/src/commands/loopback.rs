@@ -100,7 +100,7 @@ async fn prepare_inventory(
         inventory::render(&loopback.dir, base_port.unwrap_or(inventory::DEFAULT_BASE_PORT))?
     } else {
         check_owner(path)?;
-        fs::read_to_string(path).map_err(file_error("read", path))?
+        config::text::read(path).map_err(file_error("read", path))?
     };
     let text = match inventory::has_prometheus() {
         true => inventory::with_monitor(&old_text),

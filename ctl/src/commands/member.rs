@@ -16,6 +16,8 @@ use deploy::plan::cluster_settings::ClusterSettings;
 use deploy::plan::guard::{self, Redundancy};
 use deploy::plan::member::DepartingMember;
 use deploy::plan::{DesiredState, MemberChange, Operation, Plan};
+use deploy::remote::ssh::quote;
+use hosts::{Host, Inventory, SshAddress};
 use serde_json::json;
 
 use super::monitor;
@@ -245,6 +247,9 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             .say(format!("{name} is no longer a member, and its id {id} will never be reused"));
         is_inventory_changed =
             remove_from_inventory(context, &inventory.origin, requested_name, *id);
+        if let Some(old) = listed_host {
+            suggest_cleanup(context, &inventory, old);
+        }
         if !others.is_removal_persisted(*id) {
             context.ui.warn(format!(
                 "a member that missed the removal still trusts the key of {name}. If this key may \
@@ -314,6 +319,28 @@ impl MemberCommand<'_> {
              more{missing}"
         )
     }
+}
+
+/// Says how to delete what a former member has left on its host, unless a member now uses these
+/// directories.
+fn suggest_cleanup(context: &Context, inventory: &Inventory, old: &Host) {
+    let others = || inventory.hosts.iter().filter(|host| host.id != old.id);
+    if others().any(|host| host.shares_machine_with(old) && host.data_dir == old.data_dir) {
+        return;
+    }
+    let defaults = &inventory.default_gateway.ssh;
+    let user = old.ssh.user.as_deref().filter(|_| old.ssh.user != defaults.user);
+    let port = old.ssh.port.filter(|_| old.ssh.port != defaults.port);
+    let login = SshAddress { user, address: &old.address, port }.to_string();
+    let mut command = Verb::Destroy.with(format!("--removed {}", quote(&login)));
+    if others().any(|host| (&host.deploy_dir, &host.data_dir) != (&old.deploy_dir, &old.data_dir)) {
+        let (deploy_dir, data_dir) = (old.deploy_dir.display(), old.data_dir.display());
+        command = command.with(format!("--deploy-dir {deploy_dir} --data-dir {data_dir}"));
+    }
+    context.ui.say(format!(
+        "its host still has the data and the cluster's keys. To delete them: {} {command}",
+        context.ui.paxosctl
+    ));
 }
 
 /// Removes a departed member's host from the inventory, because `paxosctl` trusts every host listed

@@ -8,15 +8,15 @@ use std::time::Duration;
 use api::messages::{Command, Verb};
 use deploy::discovery::differences::Key;
 use deploy::discovery::facts::AllFacts;
-use deploy::execute::run::Run;
+use deploy::execute::run::{BOOT_TIMEOUT, Run};
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Step};
 use deploy::protocol::{Machine, TestReboot};
 use deploy::remote::fleet::Member;
-use hosts::Inventory;
+use hosts::{Host, Inventory};
 use serde_json::Value;
 
 use crate::apply::{self, Change, LockWait, apply, restart_question};
-use crate::cli;
+use crate::cli::{self, Global};
 use crate::cluster;
 use crate::cluster::discovery;
 use crate::error::{Error, Result};
@@ -38,7 +38,7 @@ pub struct Options {
 #[derive(Debug, clap::Args)]
 pub struct Restart {
     /// Reboot the hosts, for example after operating system patches. A node that an operator
-    /// stopped stays stopped.
+    /// stopped stays stopped. To reboot gateways or the monitor, select them with -n or -l kind=….
     #[arg(long)]
     reboot: bool,
     /// With --reboot, maximum time for a host to come back up and start its node.
@@ -78,7 +78,7 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
         _ => (cluster::load_inventory(context)?, None),
     };
     let selected = match action {
-        Action::Reboot { .. } => cluster::select(context, &inventory)?,
+        Action::Reboot { .. } => select_for_reboot(context, &inventory)?,
         _ => cluster::select_all(context, &inventory)?,
     };
     if let Some(cluster) = local {
@@ -111,6 +111,16 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
     applied.into_result()
 }
 
+/// Selects a gateway or the monitor only by its name or its kind. Another label, such as a zone,
+/// must not reboot the applications' machines along with the nodes.
+fn select_for_reboot<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
+    let Global { node: names, label: labels, .. } = &context.global;
+    match !names.is_empty() || labels.iter().any(|(key, _)| key == "kind") {
+        true => cluster::select_all(context, inventory),
+        false => cluster::select(context, inventory),
+    }
+}
+
 impl Change for StartCommand<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         let may_skip = self.options.skip_unreachable;
@@ -123,6 +133,10 @@ impl Change for StartCommand<'_> {
         self.options.settle
     }
 
+    fn boot_timeout(&self) -> Duration {
+        if let Action::Reboot { boot_timeout } = self.action { boot_timeout } else { BOOT_TIMEOUT }
+    }
+
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         restart_question(plan).map_or(Ok(()), |question| context.ui.confirm(&question))
     }
@@ -130,9 +144,6 @@ impl Change for StartCommand<'_> {
     /// Executes the plan. If a rollback fails without being interrupted, the error suggests another
     /// way to roll back.
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        if let Action::Reboot { boot_timeout } = self.action {
-            run.boot_timeout = boot_timeout;
-        }
         run.resume = self.command.clone().into();
         let outcome = run.execute().await;
         let was_asked_to_stop = run.progress.stop_reason().is_some();

@@ -127,8 +127,18 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         let view = view::view(&context.ui, &status, &Extras { activity: &[], wide });
         context.ui.data(context.ui.fit(&view));
     }
+    if status.verdict == Health::Healthy && has_run_out_of_time(&args, &observed) {
+        return Ok(Health::Unknown.exit_code().into());
+    }
     let has_wanted_state = args.wait.is_some_and(|target_state| target_state.is_met_by(&status));
     Ok(if has_wanted_state { ExitCode::SUCCESS } else { status.verdict.exit_code().into() })
+}
+
+/// Whether `--wait healthy` could not ask all services, so that it must not report success.
+fn has_run_out_of_time(args: &Args, observed: &Observations) -> bool {
+    args.wait == Some(TargetState::Healthy)
+        && !args.no_ssh
+        && services::is_incomplete(&observed.services)
 }
 
 /// Prints `status` as `paxosctl status` does.
@@ -208,7 +218,8 @@ async fn wait(
             observed.services = reader.read_services(within).await;
         }
         let status = reader.evaluate(&observed);
-        let has_wanted_state = target_state.is_met_by(&status);
+        let has_wanted_state =
+            target_state.is_met_by(&status) && !has_run_out_of_time(args, &observed);
         // Also stop if the nodes have diverged, because waiting does not fix that.
         let is_over = has_wanted_state
             || context.interrupt.is_requested()

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use api::messages::{Command, Verb};
 use deploy::discovery::facts::{self, AllFacts};
+use deploy::driver::ServicePins;
 use deploy::execute::run::Run;
 use deploy::plan::{
     DesiredState, Group, HostPlan, Operation, Plan, Request, Step, replacement_hint,
 };
 use deploy::remote::fleet::Fleet;
-use hosts::{Host, Inventory};
+use hosts::Inventory;
 use serde_json::{Value, json};
 
 use crate::apply::{self, Change, apply, confirm_restarts};
@@ -28,7 +29,8 @@ use crate::job::Context;
 /// Only the missing steps are executed, so a second run changes nothing. If running nodes must be
 /// restarted, they restart one at a time, leader last, and the cluster keeps its quorum.
 ///
-/// Gateways and the monitor are deployed after the nodes. An old gateway process keeps serving its
+/// The plan covers the nodes, the gateways and the monitor. Nothing changes until you have accepted
+/// all its risks. Gateways are deployed after the nodes, in growing waves. An old gateway process keeps serving its
 /// clients until they disconnect. If that is not possible, the command asks for confirmation
 /// (--allow disconnect). If some of these hosts fail, or a gateway's upgrade is postponed, the
 /// others are still deployed, and the exit code is 9.
@@ -41,7 +43,7 @@ use crate::job::Context;
 /// enables the new behavior.
 ///
 /// The plan lists every settings change. Even with --yes, the command asks before it locks clients
-/// out, weakens security, disables backups, or undoes a `rollback`, a `stop -n` or another
+/// out, installs an older release, weakens security, disables backups, or undoes a `rollback`, a `stop -n` or another
 /// operator's last change. It also asks before it uses storage that does not survive a reboot, or
 /// creates an empty cluster in place of a lost one. In scripts, accept these risks with --allow.
 ///
@@ -85,6 +87,7 @@ const HAS_CHANGES: u8 = 10;
 struct Up<'a> {
     request: &'a Request<'a>,
     options: &'a start::Options,
+    saved: Option<&'a saved::SavedPlan>,
 }
 
 /// Runs `paxosctl up` in the mode that its options select.
@@ -99,68 +102,35 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         false
     } else if args.finish {
         finish::run(context, &inventory, &args.options.lock).await?.differs()
-    } else if args.plan.is_some() || args.out.is_some() {
-        run_with_saved_plan(&args, context, &inventory).await?
     } else {
-        run_on_selected_hosts(&args, context, &inventory).await?
+        converge(&args, context, &inventory).await?
     };
     Ok(if args.detailed_exitcode && differs { HAS_CHANGES.into() } else { ExitCode::SUCCESS })
 }
 
-/// Runs plain `up` or `up --no-restart`. Returns whether the hosts differed from the inventory.
-async fn run_on_selected_hosts(
-    args: &Args,
-    context: &Context,
-    inventory: &Inventory,
-) -> Result<bool> {
+/// Makes the selected hosts match the inventory, and reports the result. Returns whether they
+/// differed.
+async fn converge(args: &Args, context: &Context, inventory: &Inventory) -> Result<bool> {
     cluster::show_insecure(context, inventory);
-    let selected = cluster::select_all(context, inventory)?;
-    let operation =
-        if args.no_restart { Operation::Reload } else { Operation::Up { saved_pins: None } };
-    converge(args, context, inventory, selected, operation, &cluster::random_hex(16)?).await
-}
-
-/// Runs `up --out` or `up --plan`. Returns whether the nodes differed from the inventory.
-async fn run_with_saved_plan(
-    args: &Args,
-    context: &Context,
-    inventory: &Inventory,
-) -> Result<bool> {
-    cluster::show_insecure(context, inventory);
-    cluster::ensure_no_selection(context, "a saved plan cannot be limited to selected nodes")?;
-    if !inventory.services.is_empty() {
-        context.ui.warn(
-            "a saved plan covers only the nodes; run `paxosctl up` afterwards to update the \
-             gateways and the monitor",
-        );
+    if args.plan.is_some() || args.out.is_some() {
+        cluster::ensure_no_selection(context, "a saved plan cannot be limited to selected nodes")?;
     }
+    let selected = cluster::select_all(context, inventory)?;
     let saved = args.plan.as_deref().map(saved::read).transpose()?;
-    let fresh_uuid = match &saved {
+    let fresh_uuid = &match &saved {
         Some(saved) => saved.cluster_uuid.clone(),
         None => cluster::random_hex(16)?,
     };
-    let operation = Operation::Up { saved_pins: saved.as_ref().map(|saved| &saved.pins) };
-    let nodes = inventory.hosts.iter().collect();
-    converge(args, context, inventory, nodes, operation, &fresh_uuid).await
-}
-
-/// Makes the `selected` hosts match the inventory, and reports the result. `fresh_uuid` is used if the
-/// cluster is new. Returns whether the hosts differed.
-async fn converge(
-    args: &Args,
-    context: &Context,
-    inventory: &Inventory,
-    selected: Vec<&Host>,
-    operation: Operation<'_>,
-    fresh_uuid: &str,
-) -> Result<bool> {
+    let (verb, operation) = match args.no_restart {
+        true => (Verb::UpNoRestart, Operation::Reload),
+        false => (Verb::Up, Operation::Up { saved_pins: saved.as_ref().map(|it| &it.pins) }),
+    };
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
-    let fleet = cluster::connect_to_change(context, inventory).await;
     let desired = DesiredState { inventory, releases: &releases, fresh_uuid };
-    let verb = if args.no_restart { Verb::UpNoRestart } else { Verb::Up };
     let request = apply::request(context, operation, desired, selected);
+    let fleet = apply::connect_nodes(context, &request).await;
     let command = context.with_selection(verb).to_string();
-    let up = Up { request: &request, options: &args.options };
+    let up = Up { request: &request, options: &args.options, saved: saved.as_ref() };
     let applied = apply(context, &request, &fleet, &args.options.lock, &command, &up).await?;
     let differs = applied.has_differences();
     let nodes = request.selected_nodes();
@@ -168,7 +138,7 @@ async fn converge(
         monitor::update_scrape_targets(inventory, &fleet, context).await;
     }
     if let Some(path) = &args.out {
-        saved::write(&applied.plan, path)?;
+        saved::write(&applied, path)?;
     }
     if context.global.dry_run || args.no_summary || context.interrupt.is_requested() {
         applied.report(context, Verb::Up, Value::Null);
@@ -250,6 +220,10 @@ impl Change for Up<'_> {
 
     fn health_timeout(&self) -> Duration {
         self.options.settle
+    }
+
+    fn saved_service_pins(&self) -> Option<&ServicePins> {
+        self.saved.map(|saved| &saved.service_pins)
     }
 
     fn record_node_changes(&self, context: &Context) {

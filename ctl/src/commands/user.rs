@@ -79,6 +79,12 @@ pub enum Action {
     List,
 }
 
+impl Action {
+    pub fn changes_users(&self) -> bool {
+        !matches!(self, Action::List)
+    }
+}
+
 /// Timeout for a user change. It is long enough for several leader elections.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const OPEN_CLUSTER_WARNING: &str =

@@ -242,6 +242,7 @@ mod tests {
             digest: String::new(),
             bytes: 0,
             store_versions: None,
+            version: None,
             local_only: None,
         };
         let releases = BTreeMap::from([(std::env::consts::ARCH.to_owned(), release)]);

@@ -127,3 +127,19 @@ pub(super) fn clear() {
         screen.erase();
     }
 }
+
+/// Without a terminal, a long transfer prints a line every ten seconds instead of a bar.
+pub(super) fn is_line_due(name: &str, is_running: bool) -> bool {
+    static LAST_LINES: std::sync::Mutex<Vec<(String, std::time::Instant)>> =
+        std::sync::Mutex::new(Vec::new());
+    let mut last_lines = LAST_LINES.lock().expect("the lock is never poisoned");
+    let last = last_lines.extract_if(.., |(known, _)| known == name).next().map(|(_, at)| at);
+    let is_due = last.is_some_and(|at| at.elapsed().as_secs() >= 10);
+    if is_running {
+        last_lines.push((
+            name.to_owned(),
+            last.filter(|_| !is_due).unwrap_or_else(std::time::Instant::now),
+        ));
+    }
+    is_due && is_running
+}

@@ -256,6 +256,7 @@ fn run_measurements(keys: u32, rounds: u32) -> Result<()> {
         tests.env(name, rounds.to_string());
     }
     run(tests.args(["--watch", "--manual", "--e2e"]).args([
+        "many_hosts::manual::",
         "measures::",
         "failover::",
         "failover_dropped::",

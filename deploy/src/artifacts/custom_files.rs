@@ -40,7 +40,7 @@ pub(crate) fn read(monitor: &Monitor, installed: &Manifest) -> Result<Wanted> {
     let is_installed = |path| installed.names.contains(&file_name(path));
     let (mut files, mut unavailable) = (Vec::new(), None);
     for (kind, path) in &monitor.custom_files {
-        match std::fs::read_to_string(path) {
+        match config::text::read(path) {
             Ok(text) => files.push(LocalFile { kind: *kind, path: path.clone(), text }),
             Err(cause)
                 if matches!(cause.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)

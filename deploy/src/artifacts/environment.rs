@@ -8,9 +8,9 @@ use crate::error::{Error, Result};
 
 /// Reads the `NAME=value` lines of a file. Returns `None` if the file is missing or access is
 /// denied, which can be the case on another operator's machine.
-pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
+pub fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
     let error = || Error::usage(format!("cannot read the variables in {}", path.display()));
-    let text = match std::fs::read_to_string(path) {
+    let text = match config::text::read(path) {
         Err(cause) if matches!(cause.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
             return Ok(None);
         }
@@ -32,8 +32,8 @@ pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
 
 /// Parses `NAME=value`. If the line is invalid, returns a hint for the operator.
 ///
-/// Rejects values that a shell would interpret differently. The operator sources the same file in a
-/// shell to fetch a backup, and would otherwise discover only then that the backup job used a
+/// Rejects values that a shell would interpret differently. The operator may source the same file in
+/// a shell to fetch a backup, and would otherwise discover only then that the backup job used a
 /// different password.
 fn parse_variable(line: &str) -> Result<(&str, &str), &'static str> {
     let is_name = |name: &str| {

@@ -12,10 +12,11 @@ use api::format::sanitize_word;
 use config::StoreVersions;
 use paxos_host::layout;
 use paxos_host::protocol::Machine;
+use semver::Version;
 
 use crate::artifacts::{embedded, portable};
 use crate::digest;
-use crate::error::{Error, Result};
+use crate::error::{Error, Kind, Result};
 
 const BINARY_PATH_HINT: &str = "check the path in the inventory (`binary` in [cluster])";
 /// The hint for a host whose architecture does not match the available binaries.
@@ -31,6 +32,8 @@ pub struct Release {
     pub bytes: u64,
     /// The store versions that the binary supports, or `None` if it has no [`config::Marker`].
     pub store_versions: Option<StoreVersions>,
+    /// `None` if the binary has no marker.
+    pub version: Option<Version>,
     /// Set if this binary, or the `paxos-host` installed with it, is a development build that may
     /// run only on the operator's machine.
     pub local_only: Option<LocalOnly>,
@@ -111,7 +114,7 @@ fn find_nodes(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
 /// A `paxos-host` binary for one architecture.
 #[derive(Debug)]
 pub(crate) struct HostBinary {
-    pub(crate) bytes: Vec<u8>,
+    pub(crate) bytes: Arc<[u8]>,
     pub(crate) digest: String,
 }
 
@@ -136,7 +139,7 @@ pub(crate) fn host_binary(binary: &hosts::Binary, arch: &str) -> Result<Arc<Host
             .because("this `paxosctl` was built without binaries for it")
             .hint(ARCH_MISMATCH_HINT));
     };
-    let executable = Arc::new(HostBinary { digest: digest::of_bytes(&bytes), bytes });
+    let executable = Arc::new(HostBinary { digest: digest::of_bytes(&bytes), bytes: bytes.into() });
     cache.insert(arch.to_owned(), executable.clone());
     Ok(executable)
 }
@@ -155,7 +158,33 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     let binary = std::fs::read(path).map_err(unreadable)?;
     let store_versions = StoreVersions::from_binary(&binary);
     let local_only = LocalOnly::of(path.display(), &binary);
-    Ok((arch, Release { path: path.to_owned(), digest, bytes, store_versions, local_only }))
+    let version = version_of(&binary);
+    Ok((
+        arch,
+        Release { path: path.to_owned(), digest, bytes, store_versions, version, local_only },
+    ))
+}
+
+fn version_of(binary: &[u8]) -> Option<Version> {
+    match &binary[config::Marker::find_release(binary)?] {
+        // Release 0.4.0 is the last one whose marker has no number.
+        [] => Some(Version::new(0, 4, 0)),
+        number => str::from_utf8(number).ok()?.parse().ok(),
+    }
+}
+
+/// Fails if the inventory pins another release than that of this `paxosctl`.
+pub fn ensure_pinned(inventory: &hosts::Inventory) -> Result<()> {
+    let own = env!("CARGO_PKG_VERSION");
+    let Some(pinned) = inventory.cluster.release.as_ref().filter(|it| it.to_string() != own) else {
+        return Ok(());
+    };
+    Err(Error::new(Kind::Guard, "cannot change the cluster with this paxosctl")
+        .because(format!("it is release {own}, but the inventory pins release {pinned}"))
+        .hint(format!(
+            "nothing was changed. Use paxosctl {pinned}. To change the cluster's release instead, \
+             set release = \"{own}\" under [cluster]"
+        )))
 }
 
 /// Returns the architecture from an ELF header, as `uname -m` prints it. Bytes 18 and 19 are the

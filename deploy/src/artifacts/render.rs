@@ -105,12 +105,10 @@ pub fn members_toml(
 pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
     match &inventory.cluster.config {
         hosts::ConfigChoice::Preset(_) => Ok(None),
-        hosts::ConfigChoice::File(path) => {
-            std::fs::read_to_string(path).map(Some).map_err(|cause| {
-                Error::usage(format!("cannot read the settings file `{}`", path.display()))
-                    .because(cause)
-            })
-        }
+        hosts::ConfigChoice::File(path) => config::text::read(path).map(Some).map_err(|cause| {
+            Error::usage(format!("cannot read the settings file `{}`", path.display()))
+                .because(cause)
+        }),
     }
 }
 

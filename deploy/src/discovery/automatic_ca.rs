@@ -4,7 +4,6 @@
 //! next to the inventory is another. A single host therefore cannot replace the CA.
 
 use std::cmp::Reverse;
-use std::fs;
 
 use hosts::Inventory;
 
@@ -34,8 +33,8 @@ pub enum InUse {
 
 /// Returns the certificates in the file next to the inventory. Empty if it cannot be read.
 pub fn saved(inventory: &Inventory) -> String {
-    let text = inventory.automatic_ca_file().and_then(|path| fs::read(path).ok());
-    certificate::only_certificates(&text.unwrap_or_default())
+    let text = inventory.automatic_ca_file().and_then(|path| config::text::read_lossy(path).ok());
+    certificate::only_certificates(text.unwrap_or_default().as_bytes())
 }
 
 pub fn find(inventory: &Inventory, facts: &AllFacts) -> Found {

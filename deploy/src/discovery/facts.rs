@@ -43,6 +43,9 @@ pub struct Facts {
     /// Names of the releases on the host, oldest first. Omits any release whose binary was modified
     /// after installation.
     pub releases: Vec<String>,
+    /// The version numbers of the current and the previous release, by release name.
+    #[serde(skip)]
+    pub versions: BTreeMap<String, semver::Version>,
     /// The host's active deployment: the unconfirmed one if there is one, otherwise the confirmed
     /// one.
     pub current: Option<Deployment>,
@@ -332,7 +335,11 @@ fn validate(survey: Survey) -> Result<Facts, String> {
     if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
         return Err(format!("the host reported an invalid release name {:?}", sanitize_text(name)));
     }
+    let version = |(name, text): (String, String)| {
+        Some((name, text.split_whitespace().nth(1)?.parse().ok()?))
+    };
     let mut facts = Facts {
+        versions: survey.versions.into_iter().filter_map(version).collect(),
         arch: sanitized_word(survey.arch),
         machine: survey.machine,
         user: sanitized_word(survey.user),

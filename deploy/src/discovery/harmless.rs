@@ -28,7 +28,7 @@ pub(crate) enum Rule {
 pub(crate) struct Allowlist(&'static [(Rule, &'static str, &'static str)]);
 
 pub(crate) const INVENTORY: Allowlist = Allowlist(&[
-    (Show, "cluster", "name"),
+    (Show, "cluster", "name release"),
     (
         Show,
         "defaults host gateway monitoring.host",

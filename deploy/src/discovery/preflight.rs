@@ -6,6 +6,8 @@ mod backups;
 mod connectivity;
 mod evaluate;
 mod obstacle;
+pub mod offline;
+mod selinux;
 mod service;
 
 use std::time::{SystemTime, UNIX_EPOCH};

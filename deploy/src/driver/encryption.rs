@@ -2,44 +2,30 @@
 //! received the CA.
 
 use api::admin;
-use api::messages::Verb;
+use api::messages::message;
 use api::status::NodeStatus;
-use deploy::discovery::cluster_state::{self, ClusterState, NodeReport};
-use deploy::discovery::facts::AllFacts;
-use deploy::plan::{Group, Operation, Plan, Request, RiskKind};
-use deploy::remote::fleet::Member;
 
-use super::{Applied, Change, Driver, confirm_risks, dialog};
+use super::{Applied, Driver, Notice, Operator};
+use crate::discovery::cluster_state::{self, ClusterState, NodeReport};
 use crate::error::Result;
-use crate::job::Context;
+use crate::plan::{Group, Operation};
+use crate::remote::fleet::Member;
 
-struct RequireTls;
-
-impl Change for RequireTls {
-    /// The plan restarts nothing, so its risks are the only question.
-    fn confirm(&self, _: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
-        Ok(())
-    }
-}
-
-impl<C: Change> Driver<'_, C> {
+impl<O: Operator> Driver<'_, '_, O> {
     /// Makes the nodes reject plaintext if that is due and the operator allows it. Otherwise only
-    /// makes the gateways replace their plaintext connections. `request` is the original one.
-    pub(super) async fn finish_encryption(
-        &self,
-        request: &Request<'_>,
-        applied: &mut Applied<'_>,
-    ) -> Result<()> {
+    /// makes the gateways replace their plaintext connections.
+    pub(super) async fn finish_encryption(&mut self, applied: &mut Applied<'_>) -> Result<()> {
+        let request = &self.request;
         let inventory = request.desired.inventory;
-        // A saved plan omits the gateways, and `--no-restart` leaves the nodes' release as it is.
+        // A saved plan does not have this stage, and `--no-restart` leaves the nodes' release as it is.
         let is_due = applied.plan.keeps_plaintext
             && matches!(request.operation, Operation::Up { saved_pins: None })
             && request.selected.len() == inventory.all_hosts().count()
             && applied.has_reached_nodes_and_gateways(inventory);
         let has_changed_gateways =
             applied.has_changed_services && inventory.gateways().next().is_some();
-        if request.is_dry_run
-            || self.context.interrupt.is_requested()
+        if !request.operation.sends_members()
+            || self.operator.is_interrupted()
             || !(is_due || has_changed_gateways)
         {
             return Ok(());
@@ -53,11 +39,11 @@ impl<C: Change> Driver<'_, C> {
                 || report.status().is_some_and(NodeStatus::serves_plaintext)
         };
         if is_due && !nodes.hosts.iter().any(keeps_gateway_clients) {
-            self.context.ui.warn(
+            self.operator.notify(Notice::Warnings(vec![message!(
                 "the nodes keep accepting clients without TLS, because their release would \
-                 disconnect the gateways' clients to end that. Upgrade the nodes first",
-            );
-        } else if is_due && self.require_tls(request, applied).await? {
+                 disconnect the gateways' clients to end that. Upgrade the nodes first"
+            )]));
+        } else if is_due && self.require_tls(applied).await? {
             applied.plan.keeps_plaintext = false;
         } else if has_changed_gateways {
             self.reconnect_plaintext_gateways(nodes).await;
@@ -67,20 +53,17 @@ impl<C: Change> Driver<'_, C> {
 
     /// Returns false if the operator did not allow it. That is not an error, because everything
     /// else is done, and no client is worse off than before.
-    async fn require_tls(&self, request: &Request<'_>, applied: &mut Applied<'_>) -> Result<bool> {
-        let Driver { context, nodes, lock_wait, command, .. } = *self;
-        let request = Request { operation: Operation::RequireTls, ..request.clone() };
-        let driver = Driver { context, request, nodes, lock_wait, command, change: &RequireTls };
-        let plans = [driver.plan_without_lock(Group::Nodes).await?];
-        dialog::show(context, driver.request.desired.inventory, &plans, 0);
-        if confirm_risks(context, &plans[0].plan.risks).is_err() {
-            let finish = Verb::Up.with(format!("--allow {}", RiskKind::Lockout));
-            context.ui.warn("the nodes still accept clients without TLS");
-            context.ui.say(format!("still to do: {} {finish}", context.ui.paxosctl));
+    async fn require_tls(&mut self, applied: &mut Applied<'_>) -> Result<bool> {
+        self.request.operation = Operation::RequireTls;
+        // The result keeps the first plan unless this one is the only change.
+        let plans = self.replan(vec![Group::Nodes], &mut Applied::new(&self.request)).await?;
+        self.operator.show(&plans, 0);
+        if self.operator.accept(&plans[0].plan.risks).is_err() {
+            self.operator.notify(Notice::PlaintextRemains);
             return Ok(false);
         }
-        let executed = driver.execute(&plans[0]).await;
-        context.end_progress();
+        let executed = self.execute(&plans[0]).await;
+        self.operator.notify(Notice::ExecutionEnded);
         let (audit_id, planned) = executed?;
         if applied.audit_id.is_none() {
             applied.record_executed(&planned, audit_id);
@@ -99,11 +82,11 @@ impl<C: Change> Driver<'_, C> {
                 continue;
             }
             let reload = admin::Request::Reload { file: None };
-            if !matches!(deploy::manage::admin::request(&member, &reload).await, Ok(Ok(_))) {
+            if !matches!(crate::manage::admin::request(&member, &reload).await, Ok(Ok(_))) {
                 let name = &member.host.name;
-                self.context.ui.warn(format!(
+                self.operator.notify(Notice::Warnings(vec![message!(
                     "{name} did not reload, so gateways may keep plaintext connections to it"
-                ));
+                )]));
             }
         }
     }

@@ -15,6 +15,8 @@ use crate::remote::fleet::{Fleet, Member};
 
 /// The default for [`Run::health_timeout`].
 pub const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+/// The default for [`Run::boot_timeout`].
+pub const BOOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Extra time beyond the health check timeout in which `paxosctl` can confirm a deployment.
 const CONFIRM_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
@@ -48,7 +50,7 @@ impl<'a> Run<'a> {
             progress,
             health_timeout: HEALTH_TIMEOUT,
             catch_up_timeout: Duration::from_secs(600),
-            boot_timeout: Duration::from_secs(600),
+            boot_timeout: BOOT_TIMEOUT,
             resume: "the same command".into(),
             completed_steps: AtomicUsize::new(0),
         }

@@ -102,6 +102,9 @@ pub struct Request<'a> {
     /// True if the operator's machine has a record that this cluster was created.
     pub is_recorded: bool,
     pub is_dry_run: bool,
+    /// For a rollback without a selection: the release that the nodes end up with. Only services
+    /// that would return to this release are rolled back. The driver sets it.
+    pub nodes_release: Option<String>,
 }
 
 impl Operation<'_> {
@@ -131,6 +134,14 @@ impl<'a> Request<'a> {
         self.selected.iter().copied().filter(|host| host.is_node()).collect()
     }
 
+    /// Returns whether the request needs connections to the nodes. If any node is selected, it needs
+    /// all of them, because the others count toward the quorum too.
+    pub fn needs_nodes(&self) -> bool {
+        !self.selected_nodes().is_empty()
+            || self.operation.sends_members()
+            || matches!(self.operation, Operation::Reboot { .. })
+    }
+
     /// Returns the host groups that each get a plan in this stage: all nodes together, or each
     /// gateway or monitor separately.
     pub fn groups(&self, stage: Stage) -> Vec<Group<'a>> {
@@ -151,19 +162,15 @@ impl<'a> Request<'a> {
     fn affects_services(&self) -> bool {
         use Operation::*;
         match self.operation {
-            Up { .. } | Reload | Start | Restart | Stop { .. } | Destroy => true,
-            // A gateway works with nodes of any release, so it is rolled back only if explicitly
-            // selected.
-            RollBack => self.has_selection,
+            Up { .. } | Reload | Start | Restart | RollBack | Stop { .. } | Destroy => true,
             // A restore drill must leave gateways alone, because its inventory may still list the
             // real cluster's gateways.
             Restore { is_drill: true, .. } => false,
             // A dry run changes neither the members nor the CA, so there is nothing new to send to the
             // services.
             ReplaceCa | Member(_) | Restore { .. } => !self.is_dry_run,
-            // Never reboot gateway machines, because they belong to the applications that run on
-            // them.
-            Reboot { .. } => false,
+            // A gateway's machine belongs to the applications that run on it.
+            Reboot { .. } => self.has_selection,
             RequireTls | Finish | Skip { .. } => false,
         }
     }
@@ -251,6 +258,7 @@ impl<'a> Request<'a> {
             Group::Service(host) => service::risks(self, host, &facts[&host.id], &plan.hosts[0]),
         };
         plan.risks.extend(further_risks);
+        plan.compare_versions(facts);
         if let Operation::Restore { risks, age_ms, .. } = self.operation
             && super::restore::copies_backup(&plan)
         {
@@ -304,7 +312,12 @@ impl<'a> Request<'a> {
 /// Fails if `plan`'s inputs (inventory, binaries, host state) no longer match `saved_digests`, the
 /// input digests recorded in a saved plan.
 fn ensure_not_outdated(plan: &Plan, saved_digests: &BTreeMap<String, String>) -> Result<()> {
-    let changes = plan.changes_since(saved_digests).join(", ");
+    ensure_unchanged(&plan.changes_since(saved_digests))
+}
+
+/// Fails if there are `changes`, which name inputs of a saved plan.
+pub(crate) fn ensure_unchanged(changes: &[String]) -> Result<()> {
+    let changes = changes.join(", ");
     if changes.is_empty() {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use hosts::{Host, Inventory};
 use paxos_host::protocol::{Boot, Machine};
 
 use super::installed::{self, check_installed};
-use super::{Goal, Plan, Step, preconditions};
+use super::{Goal, Plan, Request, Step, preconditions};
 use crate::discovery::facts::{AllFacts, Facts};
 use crate::discovery::machine::goes_down_with;
 use crate::error::{Error, Kind, Result};
@@ -21,22 +21,12 @@ pub fn reboot(
 ) -> Result<Plan> {
     let mut plan =
         installed::plan(inventory, hosts, facts, Goal::Restarted, |host, host_facts| {
-            if goes_down_with(local_machine, &host_facts.machine) {
-                return Err(cannot_reboot(host, "paxosctl is running on this machine").hint(
-                    "run the command on another machine, or select the other hosts with `-n`",
-                ));
+            ensure_not_local(host, host_facts, local_machine)?;
+            let machine = machine_of(host, inventory, hosts, facts)?;
+            if !stays_stopped(host_facts) {
+                preconditions::ensure_can_restart(host, facts)?;
             }
-            let reboot = Step::Reboot { machine: machine_of(host, inventory, hosts, facts)? };
-            if stays_stopped(host_facts) {
-                return Ok(vec![reboot]);
-            }
-            preconditions::ensure_can_restart(host, facts)?;
-            ensure_starts_at_boot(host, host_facts)?;
-            Ok(match (&host_facts.process, &host_facts.supervisor.unconfirmed) {
-                (None, _) => vec![Step::Start, reboot],
-                (_, Some(_)) => vec![Step::Confirm, reboot],
-                (_, None) => vec![reboot],
-            })
+            steps(host, host_facts, machine)
         })?;
     for host in plan.hosts.iter_mut().filter(|host| stays_stopped(&facts[&host.id])) {
         host.is_excluded = true;
@@ -47,7 +37,49 @@ pub fn reboot(
     Ok(plan)
 }
 
-fn stays_stopped(host_facts: &Facts) -> bool {
+pub(super) fn ensure_not_local(host: &Host, facts: &Facts, local_machine: &Machine) -> Result<()> {
+    if !goes_down_with(local_machine, &facts.machine) {
+        return Ok(());
+    }
+    Err(cannot_reboot(host, "paxosctl is running on this machine")
+        .hint("run the command on another machine, or select the other hosts with `-n`"))
+}
+
+/// Returns the steps that reboot a host of any role. Hosts with the same `machine` reboot together.
+pub(super) fn steps(host: &Host, facts: &Facts, machine: u32) -> Result<Vec<Step>> {
+    let reboot = Step::Reboot { machine };
+    if stays_stopped(facts) {
+        return Ok(vec![reboot]);
+    }
+    ensure_starts_at_boot(host, facts)?;
+    Ok(match (&facts.process, &facts.supervisor.unconfirmed) {
+        (None, _) => vec![Step::Start, reboot],
+        (_, Some(_)) => vec![Step::Confirm, reboot],
+        (_, None) => vec![reboot],
+    })
+}
+
+/// Returns whether the machine of `service` is that of a selected node, whose plan reboots it.
+/// Fails if it has a node that is not selected, because only the nodes' plan guards the quorum.
+pub(crate) fn is_rebooted_with_nodes(
+    request: &Request<'_>,
+    service: &Host,
+    machine: &Machine,
+    node_facts: &AllFacts,
+) -> Result<bool> {
+    let goes_down = |node: &&Host| match node_facts.get(&node.id) {
+        Some(facts) => goes_down_with(&facts.machine, machine),
+        None => node.shares_machine_with(service),
+    };
+    let nodes = Vec::from_iter(request.desired.inventory.hosts.iter().filter(goes_down));
+    match nodes.iter().find(|node| !request.selected.contains(node)) {
+        Some(node) => Err(cannot_reboot(service, &format!("{} is on the same machine", node.name))
+            .hint(message!(Verb::Reboot.on(&node.name), " reboots both"))),
+        None => Ok(!nodes.is_empty()),
+    }
+}
+
+pub(super) fn stays_stopped(host_facts: &Facts) -> bool {
     host_facts.process.is_none() && host_facts.supervisor.is_stopped
 }
 
@@ -90,7 +122,8 @@ fn ensure_starts_at_boot(host: &Host, host_facts: &Facts) -> Result<()> {
     }
     check_installed(host, host_facts)?;
     let (name, supervisor) = (&host.name, &host_facts.supervisor);
-    let error = cannot_reboot(host, "nothing would start the node after the reboot");
+    let error =
+        cannot_reboot(host, &format!("nothing would start the {} after the reboot", host.role()));
     if supervisor.available_boot == Boot::None {
         return Err(error.hint(message!(Verb::Check.on(name), " shows what the host needs")));
     }

@@ -23,6 +23,7 @@ use crate::remote::diagnosis;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RiskKind {
     Disconnect,
+    Downgrade,
     EmptyCluster,
     IntactData,
     Lockout,
@@ -41,6 +42,7 @@ pub enum RiskKind {
 
 config::words!(RiskKind {
     Disconnect = "disconnect",
+    Downgrade = "downgrade",
     EmptyCluster = "empty-cluster",
     IntactData = "intact-data",
     Lockout = "lockout",

@@ -9,7 +9,7 @@ use super::installed::{
 };
 use super::{
     Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, draining,
-    needs_stop, operators, receivers,
+    needs_stop, operators, reboot, receivers,
 };
 use crate::artifacts::custom_files::{self, Wanted};
 use crate::discovery::facts::{AllFacts, Data, Facts};
@@ -59,7 +59,28 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             Goal::Restarted
         }
         Operation::RollBack => {
-            roll_back(&mut host_plan, all_facts)?;
+            let follows_nodes =
+                request.nodes_release.as_ref().is_some_and(|it| returns_to(it, facts));
+            if request.has_selection || follows_nodes || has_unconfirmed_rollback(facts) {
+                roll_back(&mut host_plan, all_facts)?;
+            } else if let (Some(target), Some(active)) =
+                (&request.nodes_release, facts.active_release())
+                && target != active
+            {
+                let name = &host.name;
+                notes.push(message!(
+                    "{name} stays on release {active}, because undoing its last change would not \
+                     take it to the nodes' release. ",
+                    Verb::Up.on(name),
+                    " with that release's paxosctl does"
+                ));
+            }
+            Goal::Restarted
+        }
+        Operation::Reboot { own_machine } => {
+            reboot::ensure_not_local(host, facts, own_machine)?;
+            host_plan.steps = reboot::steps(host, facts, Host::NO_ID)?;
+            host_plan.is_excluded = reboot::stays_stopped(facts);
             Goal::Restarted
         }
         Operation::Stop { .. } => {
@@ -75,10 +96,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             }
             Goal::Stopped
         }
-        Operation::RequireTls
-        | Operation::Finish
-        | Operation::Reboot { .. }
-        | Operation::Skip { .. } => Goal::Inventory,
+        Operation::RequireTls | Operation::Finish | Operation::Skip { .. } => Goal::Inventory,
     };
     let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
     let name = &host.name;
@@ -170,6 +188,12 @@ fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {
     }
     check_installed(host, facts)?;
     Ok(Some(Step::Start))
+}
+
+/// Returns whether a rollback would take a service from another release to `release`.
+pub(crate) fn returns_to(release: &str, facts: &Facts) -> bool {
+    facts.active_release() != Some(release)
+        && rollback_target(facts).is_some_and(|previous| previous.deployment.release == release)
 }
 
 /// Adds the steps that roll a service back to its previous release, or finish an interrupted
@@ -346,6 +370,7 @@ impl Plan {
     /// the release binary and the member list, but a monitor keeps its receivers.
     pub fn postpone_start(&mut self, all_facts: &AllFacts) {
         self.risks.retain(|risk| risk.kind.postponement_reason().is_none());
+        self.versions.clear();
         for host in &mut self.hosts {
             host.steps.retain(|step| {
                 matches!(

@@ -1,11 +1,13 @@
 //! Formats plans as text for the operator.
 
+use std::collections::BTreeSet;
+
 use api::format::{pluralize, summarize_names};
 use hosts::{Inventory, Role};
 use paxos_host::protocol::Boot;
 
 use super::member::Change;
-use super::{Goal, HostPlan, Plan, Risk, ScheduledStep, Sign, Step};
+use super::{Goal, HostPlan, Plan, Risk, ScheduledStep, Sign, Step, VersionChange};
 
 /// One line of a printed plan. `text` already includes the symbol for `sign`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +48,9 @@ pub fn short_lines(plans: &[&Plan], inventory: &Inventory) -> Vec<Line> {
         count => summarize_names(names, count),
     };
     let width = steps.iter().map(|(_, names)| list(names).len()).max().unwrap_or(0);
-    let mut lines = Vec::from_iter(plans.iter().flat_map(|plan| plan.settings_lines()));
+    let versions = BTreeSet::from_iter(plans.iter().flat_map(|plan| plan.version_lines()));
+    let mut lines = Vec::from_iter(versions);
+    lines.extend(plans.iter().flat_map(|plan| plan.settings_lines()));
     for (Line { sign, text }, names) in &steps {
         lines.push(sign.line(&format!("{:width$}  {text}", list(names))));
     }
@@ -99,6 +103,11 @@ impl Plan {
         }
     }
 
+    fn version_lines(&self) -> Vec<Line> {
+        let text = |it: &VersionChange| format!("release {} → {}", it.from, it.to);
+        self.versions.iter().map(|it| Sign::Update.line(&text(it))).collect()
+    }
+
     fn settings_lines(&self) -> Vec<Line> {
         let mut lines = Vec::new();
         for group in self.named_changes() {
@@ -129,7 +138,7 @@ impl Plan {
 
     /// Returns the plan as text with host names: changed settings, new members, steps, then warnings.
     pub fn lines_with_names(&self) -> Vec<Line> {
-        let mut lines = self.settings_lines();
+        let mut lines = [self.version_lines(), self.settings_lines()].concat();
         for host in self.hosts.iter().filter(|host| host.sign() == Sign::Add) {
             let role = if host.votes { "voter" } else { "learner" };
             lines.push(Sign::Add.line(&format!("{}  ({role}, id {})", host.name, host.id)));
@@ -155,7 +164,8 @@ impl Plan {
     /// plans can be shown once.
     pub fn lines_without_name(&self) -> Vec<Line> {
         let changes = self.named_changes().into_iter().flat_map(|it| it.changes);
-        let mut lines = Vec::from_iter(changes.map(|text| Line { sign: Sign::Update, text }));
+        let mut lines = self.version_lines();
+        lines.extend(changes.map(|text| Line { sign: Sign::Update, text }));
         for scheduled in self.schedule() {
             let description = scheduled.step.describe(self.role);
             lines.push(description.sign.line(&description.text));

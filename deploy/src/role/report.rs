@@ -1,12 +1,14 @@
 //! Connects to a gateway or the monitor and reads its status.
 
+use std::sync::Arc;
+
 use api::service::Status;
 use hosts::{Host, Inventory};
 use paxos_host::protocol::{ReadStatus, StatusResponse};
 
-use crate::error::{Error, Result};
-use crate::remote::fleet::{self, Fleet, Member};
-use crate::remote::ssh::Destination;
+use crate::error::Result;
+use crate::remote::fleet::{Fleet, Member};
+use crate::remote::ssh::{Destination, Session};
 
 #[derive(Clone, Debug)]
 pub enum Report {
@@ -16,10 +18,10 @@ pub enum Report {
     Running(Box<Status>),
 }
 
-/// Connects to `host`, and returns a fleet with that host as its only member.
+/// Returns a fleet with `host` as its only member. All calls for one host share a login.
 pub async fn connect(inventory: &Inventory, host: &Host) -> Result<Fleet> {
-    let fleet = fleet::connect(&[host], 1, |host| Destination::of(inventory, host)).await;
-    Error::merge(fleet.unreachable.clone()).map(|()| fleet)
+    let session = Session::shared(&Destination::of(inventory, host)).await?;
+    Ok(Fleet::of_one(Member { host: Arc::new(host.clone()), session }))
 }
 
 pub async fn read_through_ssh(member: &Member) -> Result<Report> {

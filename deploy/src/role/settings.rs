@@ -218,8 +218,8 @@ fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
         Error::usage(format!("cannot read the CA {}", path.display()))
             .hint("get this file from another operator, for example with `git pull`")
     };
-    let text = std::fs::read(path).map_err(|cause| error().because(cause))?;
-    let certificates = certificate::only_certificates(&text);
+    let text = config::text::read_lossy(path).map_err(|cause| error().because(cause))?;
+    let certificates = certificate::only_certificates(text.as_bytes());
     if certificates.is_empty() {
         return Err(error().because("the file contains no certificate"));
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use deploy::discovery::cluster_state;
 use deploy::remote::fleet::{Fleet, Member};
-use deploy::remote::ssh::{Destination, Session};
+use deploy::remote::ssh::{Destination, Session, direct_address};
 use hosts::{Host, Inventory};
 use monitoring::sample::{Failure, Target};
 use monitoring::scrape::Fallback;
@@ -45,15 +45,20 @@ pub(super) fn ssh_fallback(logins: Arc<Logins>) -> Fallback {
 /// Opens an ssh session to a host. Errors are converted to the form that the status displays.
 pub(super) async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
     let mut destination = Destination::of(inventory, host);
-    // Connecting through a jump host takes longer because it includes the login there, so use the
-    // short timeout only without a jump host.
-    let ssh = &mut destination.ssh;
-    if ssh.jump.is_empty() {
-        ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_TIMEOUT);
+    // A jump host or a proxy may take longer than a host.
+    if !Session::is_shared(&host.name) && direct_address(&destination).await.is_some() {
+        destination.ssh.connect_timeout = destination.ssh.connect_timeout.min(CONNECT_TIMEOUT);
     }
+    let is_node = host.is_node();
+    let log_in = async move {
+        match is_node {
+            true => Session::connect(&destination).await,
+            false => Session::shared(&destination).await,
+        }
+    };
     // Log in from a separate task, so that a poll timeout does not cancel the login while the user
     // is typing a password.
-    tokio::spawn(async move { Session::connect(&destination).await })
+    tokio::spawn(log_in)
         .await
         .map_err(|ended| Failure::NoResponse(ended.to_string()))?
         .map(|session| Member { host: Arc::new(host.clone()), session })

@@ -35,6 +35,8 @@ pub struct StatusReader {
     /// `None` if ssh is disabled.
     fallback: Option<Fallback>,
     logins: Arc<Logins>,
+    /// True if the command has a session with each node, so that ssh is quick.
+    is_logged_in: bool,
 }
 
 impl StatusReader {
@@ -68,6 +70,7 @@ impl StatusReader {
             },
             fallback: with_ssh.then(|| ssh_fallback(logins.clone())),
             logins,
+            is_logged_in: fleet.members.len() == inventory.hosts.len(),
         }
     }
 
@@ -108,7 +111,10 @@ impl StatusReader {
     /// are marked as not checked.
     pub(super) async fn observe_nodes(&self, within: Duration) -> Observations {
         let (inventory, within) = (self.inventory(), within.saturating_sub(OUTPUT_MARGIN));
-        let (limits, deadline) = (Deadlines::within(within), Instant::now() + within);
+        let (mut limits, deadline) = (Deadlines::within(within), Instant::now() + within);
+        if self.is_logged_in {
+            limits.http = limits.http.min(services::HTTP_HEAD_START);
+        }
         let mut nodes = scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await;
         // What the nodes say about themselves determines which hosts are worth inspecting.
         let preliminary = health::evaluate(&nodes.clone().into(), &self.expectations);

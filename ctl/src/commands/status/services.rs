@@ -1,12 +1,15 @@
 //! Reads the status of the gateways and the monitor.
 
-use std::time::Duration;
+use std::pin::pin;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use api::messages::{Verb, message};
 use api::service::{Role, Status};
 use api::status::newest_configuration;
 use deploy::discovery::facts;
 use deploy::remote::fleet::in_parallel;
+use deploy::remote::ssh::Session;
 use deploy::role;
 use deploy::role::report::{Report, read_through_ssh};
 use hosts::{Host, Inventory};
@@ -18,6 +21,10 @@ use tokio::sync::Semaphore;
 use super::logins::log_in;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(1);
+/// ssh is tried as well once HTTP has taken this long.
+pub(super) const HTTP_HEAD_START: Duration = Duration::from_millis(300);
+/// A host counts as not responding only if it has had this much time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn sample(host: &Host, outcome: Result<Status, Failure>) -> ServiceSample {
     let role = if host.monitor().is_some() { Role::Monitor } else { Role::Gateway };
@@ -37,20 +44,45 @@ pub(super) async fn read(
     within: Duration,
 ) -> Vec<ServiceSample> {
     let login_permits = Semaphore::new(inventory.max_parallel);
-    let read_one = async |host: &Host| {
-        let over_http = read_over_http(inventory, host).await;
-        if over_http.is_ok() || !with_ssh {
-            return over_http;
+    let read_one = async |host: &Host, asked_at: &OnceLock<Instant>| {
+        if !with_ssh {
+            return read_over_http(inventory, host).await;
         }
-        let _permit = login_permits.acquire().await;
-        read_over_ssh(inventory, host).await
+        let over_ssh = async {
+            let _permit = login_permits.acquire().await;
+            asked_at.get_or_init(Instant::now);
+            read_over_ssh(inventory, host).await
+        };
+        if Session::is_shared(&host.name) {
+            return over_ssh.await;
+        }
+        // A firewall may drop the HTTP request, so do not wait for its timeout before logging in.
+        let mut over_http = pin!(read_over_http(inventory, host));
+        match tokio::time::timeout(HTTP_HEAD_START, &mut over_http).await {
+            Ok(Ok(status)) => Ok(status),
+            Ok(Err(_)) => over_ssh.await,
+            Err(_) => {
+                let (over_http, over_ssh) = tokio::join!(over_http, over_ssh);
+                over_http.or(over_ssh)
+            }
+        }
     };
     let read_in_time = async |host: &Host| {
-        let timeout = Failure::NoResponse("timed out waiting for a response".to_owned());
-        sample(host, tokio::time::timeout(within, read_one(host)).await.unwrap_or(Err(timeout)))
+        let asked_at = OnceLock::new();
+        let outcome = tokio::time::timeout(within, read_one(host, &asked_at)).await;
+        let timeout = match asked_at.get().is_some_and(|at| at.elapsed() >= RESPONSE_TIMEOUT) {
+            true => Failure::NoResponse("timed out waiting for a response".to_owned()),
+            false => Failure::NotChecked("there was no time to ask it".to_owned()),
+        };
+        sample(host, outcome.unwrap_or(Err(timeout)))
     };
     let hosts = &inventory.services;
     in_parallel(hosts.iter().collect(), hosts.len(), read_in_time).await
+}
+
+/// Whether [`read`] ran out of time. With ssh, that is the only reason not to check a service.
+pub(super) fn is_incomplete(samples: &[ServiceSample]) -> bool {
+    samples.iter().any(|sample| matches!(sample.outcome, Err(Failure::NotChecked(_))))
 }
 
 async fn read_over_http(inventory: &Inventory, host: &Host) -> Result<Status, Failure> {

@@ -28,7 +28,7 @@ pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWai
     if applied.report(context, Verb::UpFinish, Value::Null) {
         context.suggest_next(None);
     }
-    Ok(applied.plan)
+    Ok(applied.plan.clone())
 }
 
 impl Change for Finish {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use deploy::plan::Plan;
+use deploy::driver::{Applied, ServicePins};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -17,21 +17,26 @@ use crate::files;
 pub struct SavedPlan {
     pub cluster_uuid: String,
     pub pins: BTreeMap<String, String>,
+    #[serde(default)]
+    pub service_pins: ServicePins,
 }
 
-pub fn write(plan: &Plan, path: &Path) -> Result<()> {
+pub fn write(applied: &Applied<'_>, path: &Path) -> Result<()> {
+    let Applied { plan, service_plans, service_pins, .. } = applied;
+    let plans = [plan].into_iter().chain(service_plans.values());
     let saved = json!({
         "schema_version": 1,
         "cluster_uuid": plan.cluster_uuid,
         "pins": plan.input_digests,
-        "lines": plan.lines(),
+        "service_pins": service_pins,
+        "lines": Vec::from_iter(plans.flat_map(|plan| plan.lines())),
     });
     files::write_atomically(path, format!("{saved:#}\n"))
 }
 
 pub fn read(path: &Path) -> Result<SavedPlan> {
     let action = "read the saved plan";
-    let text = std::fs::read_to_string(path).map_err(file_error(action, path))?;
+    let text = config::text::read(path).map_err(file_error(action, path))?;
     let saved = serde_json::from_str(&text).map_err(file_error(action, path));
     saved.map_err(|error| error.hint("`paxosctl up --dry-run --out FILE` saves a plan"))
 }

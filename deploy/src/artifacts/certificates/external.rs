@@ -74,12 +74,13 @@ impl ExternalTls<'_> {
 /// Reads a client's certificate chain and private key, and checks that they match.
 fn read_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey> {
     let error = |path: &Path| Error::usage(format!("cannot use {}", path.display()));
-    let read = |path| std::fs::read(path).map_err(|cause| error(path).because(cause));
-    let chain = Vec::from_iter(CertificateDer::pem_slice_iter(&read(certificate)?).flatten());
+    let read = |path| config::text::read_lossy(path).map_err(|cause| error(path).because(cause));
+    let chain =
+        Vec::from_iter(CertificateDer::pem_slice_iter(read(certificate)?.as_bytes()).flatten());
     let Some(public_key) = chain.first().and_then(|leaf| public_key(leaf).ok()) else {
         return Err(error(certificate).because("the file contains no PEM certificate"));
     };
-    let private_key = Key::parse(&String::from_utf8_lossy(&read(key)?)).map_err(|cause| {
+    let private_key = Key::parse(&read(key)?).map_err(|cause| {
         let hint = "specify the key with `--key FILE`. To remove a passphrase, use \
              `openssl pkey -in FILE`";
         error(key).because(cause).hint(hint)

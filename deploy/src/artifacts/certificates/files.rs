@@ -14,8 +14,7 @@ pub(super) fn cannot_use(path: &Path, cause: impl Display) -> Error {
 }
 
 fn read(path: &Path) -> Result<String> {
-    let bytes = std::fs::read(path).map_err(|cause| cannot_use(path, cause))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    config::text::read_lossy(path).map_err(|cause| cannot_use(path, cause))
 }
 
 pub(super) fn read_chain(path: &Path) -> Result<Chain> {

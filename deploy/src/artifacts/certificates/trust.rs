@@ -22,8 +22,8 @@ impl Trust {
     pub fn of(ca: Option<&Path>) -> Result<Trust> {
         let Some(path) = ca else { return Ok(Trust(certificate::roots(None))) };
         let error = Error::usage(format!("cannot read the CA certificate {}", path.display()));
-        let text = std::fs::read(path).map_err(|cause| error.clone().because(cause))?;
-        let roots = certificate::roots(Some(&text));
+        let text = config::text::read_lossy(path).map_err(|cause| error.clone().because(cause))?;
+        let roots = certificate::roots(Some(text.as_bytes()));
         if roots.is_empty() {
             return Err(error.because("the file contains no PEM certificate"));
         }

@@ -8,7 +8,7 @@ use api::messages::{Message, message};
 use hosts::Host;
 use paxos_host::protocol::{Boot, Directory, Disk, PortUse, Probe, Volatile};
 
-use super::{Finding, Inspection, Outcome, SAMPLES, SYNCS};
+use super::{Finding, Inspection, Outcome, SAMPLES, SYNCS, selinux};
 use crate::discovery::facts::Facts;
 use crate::discovery::machine;
 use crate::remote::diagnosis;
@@ -63,6 +63,7 @@ pub(super) fn check_host(
         ("nofile", vec![check_open_file_limit(host, facts, probe)]),
         ("clock", vec![check_clock(host, inspection)]),
         ("logind", check_logind(host, facts, probe)),
+        ("selinux", Vec::from_iter(selinux::problem(&host.deploy_dir, facts, probe).map(warn))),
         ("boot", vec![check_start_at_boot(host, facts, probe)]),
     ];
     let mut findings = Vec::new();

@@ -33,9 +33,9 @@ struct RebootingHost<'a> {
     member: &'a Member,
     machine: Machine,
     holder: Holder,
-    /// True for the one host that receives the reboot request. That host stops its node before
+    /// True for a node's host that receives the reboot request. That host stops its node before
     /// rebooting.
-    receives_request: bool,
+    stops_first: bool,
 }
 
 /// Reboots the machine that `hosts` share, and waits until all nodes are healthy again.
@@ -45,12 +45,12 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
         let member = run.fleet.member(plan.id).expect("a plan contains only connected hosts");
         let holder = lock::inspect(member).await?.unwrap_or_default().holder;
         let machine = facts::read(member).await?.machine;
-        let is_first = rebooted.is_empty();
-        rebooted.push(RebootingHost { member, machine, holder, receives_request: is_first });
+        let stops_first = rebooted.is_empty() && member.host.is_node();
+        rebooted.push(RebootingHost { member, machine, holder, stops_first });
     }
     let ids = BTreeSet::from_iter(hosts.iter().map(|host| host.id));
     let reboot_and_wait = async {
-        for RebootingHost { member, .. } in &rebooted {
+        for RebootingHost { member, .. } in rebooted.iter().filter(|it| it.member.host.is_node()) {
             crate::execute::scrub::before_stop(run, member).await?;
         }
         run.check_quorum(&ids).await?;
@@ -146,7 +146,7 @@ async fn log_in(
     let host_facts = facts::read(&member).await?;
     if machine::has_booted(&host.machine, &host_facts.machine) {
         Ok(LoginOutcome::Booted(Box::new(member)))
-    } else if host.receives_request && host_facts.process.is_some() {
+    } else if host.stops_first && host_facts.process.is_some() {
         Ok(LoginOutcome::RequestLost)
     } else {
         Err(Error::new(Kind::Remote, "the host is responding but has not rebooted yet"))
@@ -159,7 +159,7 @@ async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()
     while member.call("read the node's status", ReadStatus).await? == StatusResponse::Stopped {
         run.fail_if_stopped("wait until the host has started its node")?;
         if !poll.next_try().await {
-            let headline = "the host booted but did not start its node".to_owned();
+            let headline = format!("the host booted but did not start its {}", member.host.role());
             return Err(Error { headline, ..unexpected_exit_error(member).await });
         }
     }
