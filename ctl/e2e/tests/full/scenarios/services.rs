@@ -204,7 +204,7 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
 
     system.ctl("stop -n gw").expect(2).prints("--yes");
     system.ctl("stop -n gw --yes").expect(0);
-    system.ctl("up --yes").expect(9).prints("--allow undo-rollback");
+    system.ctl("up --yes").expect(2).prints("--allow undo-rollback");
     system.ctl("up --yes --allow undo-rollback").expect(0).prints("an operator stopped it");
     system.ctl("status").expect(12).prints("start -n gw");
     system.ctl("start").expect(0);
@@ -253,9 +253,9 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     // An inventory that describes a different cluster must not be able to stop or destroy this
     // cluster's gateway.
     system.write_inventory(&[2], &gateway);
-    system.ctl("stop -n gw --yes").expect(7).prints("--allow other-cluster");
+    system.ctl("stop -n gw --yes").expect(2).prints("--allow other-cluster");
     system.site().kill_node("n3");
-    system.ctl("destroy -n gw --yes").expect(7).prints("--allow other-cluster");
+    system.ctl("destroy -n gw --yes").expect(2).prints("--allow other-cluster");
     system.site().kill_node("n1");
     system.ctl("restore old.paxos --yes").expect(0);
     assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");

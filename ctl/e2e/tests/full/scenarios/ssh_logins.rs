@@ -289,10 +289,10 @@ fn killed_command_leaves_no_ssh(site: &Site, inventory: &Path) {
     logs.env("TMPDIR", tmpdir.path()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut logs = logs.spawn().unwrap();
     read_until(logs.stdout.as_mut().unwrap(), "\n");
-    assert_eq!(count_ssh(), 2, "the host and the jump host each have a process");
+    assert_eq!(count_ssh(), 3, "one process for each login, and one that connects them");
     logs.kill().unwrap();
     logs.wait().unwrap();
-    eventually("both processes exit", || (count_ssh() == 0).then_some(()));
+    eventually("all processes exit", || (count_ssh() == 0).then_some(()));
 }
 
 /// Checks that Ctrl-C does not break the ssh connection, although a terminal sends SIGINT to the

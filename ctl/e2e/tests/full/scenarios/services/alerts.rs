@@ -158,7 +158,7 @@ fn monitor_that_cannot_page_degrades_the_cluster_before_any_alert_fires() {
     system.ctl("up -n monitor --yes").expect(0);
     system.await_status(&["alerts go to the receivers in /opt/am.yml"]);
 
-    system.ctl("rollback -n monitor --yes").expect(7).prints("removes the last alert receiver");
+    system.ctl("rollback -n monitor --yes").expect(2).prints("removes the last alert receiver");
     system.ctl("rollback -n monitor --yes --allow undo-others").expect(0);
     system.await_degraded(&["nobody will be paged", "monitor has no alert receivers"]);
 }

@@ -52,7 +52,7 @@ fn upgrade_and_stop(system: &System, last_command: &str) {
         system.releases.build("fourth");
         system
             .ctl("up -n gw --yes")
-            .expect(7)
+            .expect(2)
             .prints("two draining processes")
             .prints("--allow disconnect");
         at_second.set::<_, _, ()>("k", "v").unwrap();

@@ -40,7 +40,7 @@ mod long_runs {
             system.ctl(up).expect(0).prints("No changes before the last").never_prints(" started ");
             installation.check("Upgraded", &[BUSY]);
 
-            system.ctl("rollback --yes").expect(0);
+            system.ctl("rollback -n n1,n2,n3 --yes").expect(0);
             installation.check("NodesRolledBack", &["n1", "n2", "n3", BUSY]);
             system.ctl("rollback -n idle,monitor --yes").expect(0).prints("without closing");
             installation.check("AllRolledBack", &HOSTS);
@@ -54,7 +54,7 @@ mod long_runs {
         // serve the new store version.
         system.with_queue([BUSY, BUSY], || {
             system.ctl("up --yes --allow lockout").expect(0).prints("~ tls: allowed -> required");
-            system.ctl("rollback --yes").expect(0);
+            system.ctl("rollback -n n1,n2,n3 --yes").expect(0);
             system.ctl("up --yes --allow undo-rollback").expect(0);
             system.ctl("up --finish --yes").expect(0);
         });
