@@ -153,7 +153,9 @@ async fn check(
     let description = format!("read the backup {}", name.display());
     let output = node_command(&release.path, "check", path)?.output().await;
     let output = output.map_err(file_error("run", &release.path))?;
-    let stdout = stdout_of(output, &description)?;
+    let stdout = stdout_of(output, &description).map_err(|error| {
+        error.hint("if the file is incomplete, copy it again. Otherwise, use another backup")
+    })?;
     serde_json::from_slice(&stdout).map(Some).map_err(internal(&description))
 }
 
