@@ -100,6 +100,8 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     if args.chaos.chaos {
         behaviour.chaos = true;
+        // One fault corrupts the oldest segment, which must be one that the node needs.
+        behaviour.history_hours = 0;
         // The report is written to this directory. Create it now, so that this cannot fail after
         // the whole run.
         crate::files::create_writable_dir(&args.dir)?;

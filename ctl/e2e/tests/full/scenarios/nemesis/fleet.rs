@@ -145,6 +145,8 @@ impl Fleet {
             command_bytes_max: 64 << 10,
             segment_bytes: 256 << 10,
             snapshot_every_bytes: 1 << 20,
+            // `DamagedDisk` corrupts the oldest segment, which must be one that the node needs.
+            history_hours: 0,
             chaos: true,
             ..Behaviour::default()
         };
