@@ -19,7 +19,7 @@ use crate::error::{file_error, internal};
 use crate::files::backup_file;
 use crate::job::{self, Context};
 
-/// Back up the cluster to a file, as it is now or as it was earlier.
+/// Back up the cluster as it is now, or as it was earlier.
 ///
 /// The backup contains every write that was acknowledged before the command started. The cluster
 /// keeps serving requests during the backup. Afterwards, the command reads the file back and

@@ -5,9 +5,8 @@ use clap::{Command, CommandFactory, Subcommand};
 use crate::commands::{Cli, Data, Inspect, Members, Run, SetUp};
 
 const FOOTER: &str = "\
-Try it locally:   paxosctl run
-Deploy to hosts:  init, check --trust, up, user add
-Learn more:       COMMAND --help, man, completions SHELL";
+Get started:  run (on this machine), or init, check --trust, up, user add
+Learn more:   COMMAND --help, man, completions SHELL";
 
 /// Returns the command-line definition, with the grouped command list as its help text.
 pub fn command() -> Command {

@@ -22,7 +22,7 @@ const KEYS_MAX: u64 = 10;
 /// The number of characters that the table shows of one command's arguments, unless it is wide.
 const VALUES_CHARS_MAX: usize = 200;
 
-/// List past writes: who changed or removed a key, and when.
+/// List past writes: who changed a key, and when.
 ///
 /// Each line is a key that a command, a transaction, a script or an expiry changed, oldest first.
 /// Requests that changed nothing are not listed. The table names up to 10 keys per write; `-o wide`

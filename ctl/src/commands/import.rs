@@ -6,7 +6,7 @@ use super::migrate::{self, Migration, Options};
 use crate::error::Result;
 use crate::job::Context;
 
-/// Migrate data from a Redis server, or recover keys from a backup file.
+/// Copy data from a Redis server, or keys from a backup.
 ///
 /// Copies keys of all types with their expiry times, as well as functions and the setting
 /// notify-keyspace-events, from Redis, Redis Cluster or Valkey. The command succeeds only after it
