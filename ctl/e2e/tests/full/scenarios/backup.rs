@@ -157,7 +157,7 @@ fn data_is_restored_after_a_wipe_and_after_the_loss_of_a_majority() {
     // `restore` refuses to replace a running cluster, and rejects corrupt files.
     site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).prints(" stop --all` first");
     fs::write(&path, &good[..good.len() - 20]).unwrap();
-    site.ctl(inventory, &["restore", "stdout.paxos"]).expect(2).prints("unexpected end of file");
+    site.ctl(inventory, &["restore", "stdout.paxos"]).expect(2).prints("if the file is incomplete");
     site.ctl(inventory, &["recover", "--yes"]).expect(7).prints("has a leader");
 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
