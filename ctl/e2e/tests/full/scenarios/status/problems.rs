@@ -22,8 +22,10 @@ const SMALL_LIMIT: &str = "store_bytes_max = 2097152\n";
 #[ignore = "needs root"]
 fn status_reports_problems_of_running_nodes_and_its_next_step_helps() {
     let Some(site) = Site::new("troubles", 3) else { return };
-    // With small files, a few writes use up the space that the journal has reserved.
-    let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
+    // With small files, a few writes use up the space that the journal has reserved. Files
+    // that the history gives up would let the data outgrow these disks before a write is rejected.
+    let settings = format!("{SMALL_FILES}history_hours = 0\n");
+    let cluster = Cluster { inventory: site.open_inventory_with(&settings), site };
     let disk = "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500,mode=755 none /var/lib/paxos";
     cluster.on_all(disk);
     cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
