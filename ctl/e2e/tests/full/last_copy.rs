@@ -130,7 +130,7 @@ async fn keys_lost_in_a_fork_are_imported_from_the_saved_state() {
         .await;
     cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let import = command_of_guide("import")
-        .replace("7382", &(port + 3).to_string())
+        .replace("last-copy.paxos", home.path().join("last-copy.paxos").to_str().unwrap())
         .replace("mine.toml", cluster.dir.path().to_str().unwrap());
     paxosctl(&Vec::from_iter(import.split(' '))).expect(0);
     assert_eq!(existing_user_keys(&cluster).await, Reply::Integer(KEYS));
