@@ -321,7 +321,7 @@ impl MemberCommand<'_> {
     }
 }
 
-/// Says how to delete what a former member has left on its host, unless a member now uses these
+/// Says how to delete what a removed member has left on its host, unless a member now uses these
 /// directories.
 fn suggest_cleanup(context: &Context, inventory: &Inventory, old: &Host) {
     let others = || inventory.hosts.iter().filter(|host| host.id != old.id);

@@ -20,9 +20,6 @@ use super::backup_input::{self, Input};
 use crate::error::{Error, Kind, Result};
 use crate::error::{file_error, internal};
 
-pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind \
-                            127.0.0.1 --port 6390 --save '' --dir DIR --dbfilename \
-                            NAME`. Then run `paxosctl import redis://127.0.0.1:6390`";
 const EXTENSION: &str = ".paxos";
 /// The length of a [`timestamp`], in characters.
 const STAMP_LEN: usize = "20261221T140211.042Z".len();

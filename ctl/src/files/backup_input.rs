@@ -9,8 +9,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::backup_file::RDB_HINT;
 use crate::error::{Error, Result, file_error};
+
+pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind \
+                            127.0.0.1 --port 6390 --save '' --dir DIR --dbfilename \
+                            NAME`. Then run `paxosctl import redis://127.0.0.1:6390`";
 
 pub(super) const DESCRIPTORS: &str = "/proc/self/fd/";
 /// A backup starts with the kind of its header frame.

@@ -1,4 +1,4 @@
-//! `paxosctl destroy --removed`: deletes what a former member has left on its host.
+//! `paxosctl destroy --removed`: deletes what a removed member has left on its host.
 
 use api::messages::Verb;
 use deploy::discovery::cluster_state;
@@ -40,7 +40,7 @@ pub(super) async fn run(
     host.ssh.port = port.or(host.ssh.port);
     host.deploy_dir = args.deploy_dir.clone().unwrap_or(host.deploy_dir);
     host.data_dir = args.data_dir.clone().unwrap_or(host.data_dir);
-    host.id = former_member_id(&host, inventory, context).await?;
+    host.id = removed_member_id(&host, inventory, context).await?;
 
     let alone = Inventory { hosts: vec![host], services: Vec::new(), ..inventory.clone() };
     let (host, desired) = (&alone.hosts[0], DesiredState::without_release(&alone));
@@ -55,7 +55,7 @@ pub(super) async fn run(
 
 /// Returns the id of the node on `host`. Fails unless the leader confirms that it belonged to this
 /// cluster and no longer does.
-async fn former_member_id(host: &Host, inventory: &Inventory, context: &Context) -> Result<u32> {
+async fn removed_member_id(host: &Host, inventory: &Inventory, context: &Context) -> Result<u32> {
     let found = facts::survey_all(&cluster::connect(context, inventory, &[host]).await).await?;
     let refuse = |cause: String| {
         Err(Error::new(Kind::Guard, "cannot delete this node's data")

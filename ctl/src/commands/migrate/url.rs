@@ -9,7 +9,7 @@ use deploy::remote::ssh::quote;
 
 use crate::cluster::discovery;
 use crate::error::{Error, Result};
-use crate::files::backup_file::RDB_HINT;
+use crate::files::backup_input::RDB_HINT;
 
 const HEADING: &str = "Redis server TLS options";
 
