@@ -10,10 +10,13 @@ use store::commands::Transaction;
 use store::resp::{Command, glob};
 use store::{AuditedChanges, KeyEffect, Store, UserId, Users};
 
-use super::replay::print;
-
 /// A write with more keys is printed in several lines, because a flush may have millions.
 const LINE_KEYS_MAX: usize = 1_000;
+
+pub(super) fn print(out: &mut impl io::Write, line: &Output) -> Result<()> {
+    serde_json::to_writer(&mut *out, line)?;
+    Ok(writeln!(out)?)
+}
 
 /// A request that a step has executed.
 pub(super) struct Executed<'a> {

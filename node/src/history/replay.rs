@@ -12,7 +12,7 @@ use store::activity::CallLog;
 use store::apply::{self, Applied, EntryMetadata, LogCommand, Origin, PREFETCH_BATCH_SIZE, Run};
 use store::resp::{Command, ReplyWriter};
 
-use super::listing::{Executed, Listing};
+use super::listing::{Executed, Listing, print};
 use crate::consensus::RestoredState;
 use crate::log::batch::BatchedCommand;
 use crate::log::entry::Entry;
@@ -55,11 +55,6 @@ pub fn run(query: Query, input: &mut impl BufRead, out: &mut impl Write) -> Resu
         }
     }
     Ok(out.flush()?)
-}
-
-pub(super) fn print(out: &mut impl Write, line: &Output) -> Result<()> {
-    serde_json::to_writer(&mut *out, line)?;
-    Ok(writeln!(out)?)
 }
 
 /// Makes the store use the version of the state's configuration.
