@@ -17,9 +17,10 @@ use crate::scenarios::services::has_alertmanager;
 use crate::scenarios::services::system::System;
 
 /// The inventory keys that any output may show.
-const PUBLIC: &str = "cluster.name host.name gateway.name address advertise listen role deploy_dir \
-    data_dir supervisor ssh.user host_keys connect_timeout memory_max hold gateway.memory \
-    security.peers security.clients scrape_from tls.names scrape_interval retention backup.every";
+const PUBLIC: &str = "cluster.name cluster.release host.name gateway.name address advertise listen \
+    role deploy_dir data_dir supervisor ssh.user host_keys connect_timeout memory_max hold \
+    gateway.memory security.peers security.clients scrape_from tls.names scrape_interval retention \
+    backup.every";
 
 /// The inventory keys that the operator sees in plans and errors, but that a bundle must not show:
 /// local paths, and who receives the alerts.

@@ -239,7 +239,12 @@ async fn corrupt_snapshot_is_not_sent() {
 async fn log_is_trimmed_while_a_peer_is_dead() {
     const KEYS: usize = 100;
     const WRITTEN_MIB: usize = 8;
-    let mut cluster = small_snapshots().await;
+    // The history would keep the trimmed files. It has its own limit.
+    let mut cluster = start(3, |spec| {
+        small(spec);
+        spec.behaviour.history_hours = 0;
+    })
+    .await;
     let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let dead = leader % 3 + 1;
     cluster.node(dead).kill();

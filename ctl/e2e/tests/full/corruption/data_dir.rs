@@ -61,6 +61,8 @@ pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
             "admin.sock" => Kind::AdminSocket,
             // These names exist only while the node is writing the file.
             "journal/filling-" | "snapshots/snapshot-.part" | "clock.part" => continue,
+            // The node never reads these. `scenarios/history` tests what their corruption does.
+            "snapshots/history-.part" | "snapshots/history-gap-.part" => continue,
             _ => {
                 panic!("the file `{name}` is new: give it a kind, and a row in corruption/table.rs")
             }
