@@ -11,7 +11,7 @@ use rand::Rng;
 use redis_client::{Client, CommandResult};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::fleet::{DISK, Fleet, SOON};
+use super::fleet::{DISK, Fleet, SOON, keeps_history};
 use test_support::wait::blocking::within;
 
 /// Returns the faults that may be injected while `fault` is active.
@@ -209,7 +209,9 @@ impl Fleet {
     /// file.
     fn corrupt_journal(&mut self) -> Vec<Evidence> {
         let (leader, others) = self.leader_and_voters();
-        let node = if self.rng.random_bool(0.5) { leader } else { others[0] };
+        let first = self.rng.random_bool(0.5).then_some(leader);
+        let mut voters = first.into_iter().chain(others).chain([leader]);
+        let node = voters.find(|id| !keeps_history(*id)).expect("there are at least three voters");
         // Wait for a journal marker, the record that lets a node start even if earlier records are
         // corrupt. Without one, the node would correctly require an operator.
         let (host, directory) = (self.all[&node].host.clone(), self.all[&node].data_dir());

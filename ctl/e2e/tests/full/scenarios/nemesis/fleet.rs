@@ -145,8 +145,7 @@ impl Fleet {
             command_bytes_max: 64 << 10,
             segment_bytes: 256 << 10,
             snapshot_every_bytes: 1 << 20,
-            // `DamagedDisk` corrupts the oldest segment, which must be one that the node needs.
-            history_hours: 0,
+            history_hours: keeps_history(id).into(),
             chaos: true,
             ..Behaviour::default()
         };
@@ -301,4 +300,9 @@ impl Fleet {
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         String::from_utf8_lossy(&bytes).into_owned()
     }
+}
+
+/// Only some nodes keep a history, because `DamagedDisk` needs a node that reads its oldest segment.
+pub(crate) fn keeps_history(id: u32) -> bool {
+    id == 1 || id == 4
 }
