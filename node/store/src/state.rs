@@ -142,6 +142,8 @@ pub struct ScriptCounts {
     pub scripts: usize,
     pub libraries: usize,
     pub functions: usize,
+    /// Memory that all of them use. It is part of the store's memory.
+    pub memory_bytes: usize,
 }
 
 impl StoreStats {

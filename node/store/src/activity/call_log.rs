@@ -76,6 +76,8 @@ pub(super) struct Calls {
     pub(super) has_dropped: bool,
     /// Whether a script is running.
     is_in_script: bool,
+    /// Whether the script that has just finished replied with an error.
+    has_script_failed: bool,
     /// Whether the running command is a read.
     is_in_read: bool,
 }
@@ -144,6 +146,12 @@ impl CallLog {
         self.calls.borrow().totals.iter().map(|(name, _)| *name).collect()
     }
 
+    /// Counts the running script's command as failed. That command returns no error itself, because
+    /// the script's earlier writes stay in effect.
+    pub(crate) fn note_failed_script(&self) {
+        self.calls.borrow_mut().has_script_failed = true;
+    }
+
     pub(crate) fn note_flush(&self, db: u8) {
         self.calls.borrow_mut().flushed_databases |= 1 << db;
     }
@@ -198,7 +206,8 @@ impl CallLog {
         if !is_in_script {
             calls.took_us += took_us;
         }
-        let failed_calls = outcome.is_err().into();
+        let failed_calls =
+            (std::mem::take(&mut calls.has_script_failed) || outcome.is_err()).into();
         calls.count(
             label.name,
             CommandTotals { calls: 1, took_us, rejected_calls: 0, failed_calls },

@@ -67,6 +67,27 @@ fn only_reads_count_as_hits_and_misses() {
 }
 
 #[test]
+fn script_that_replies_with_an_error_is_a_failed_call() {
+    let (store, activity) = (&mut Store::new(), &mut Activity::default());
+    let library = "#!lua name=l\nredis.register_function{function_name='f', flags={'no-writes'}, \
+                   callback=function() error('no') end}";
+    execute(store, activity, &["function", "load", library]);
+    for script in ["error('no')", "return redis.call('get')", "return redis.error_reply('no')"] {
+        execute(store, activity, &["eval", script, "0"]);
+        execute(store, activity, &["eval_ro", script, "0"]);
+    }
+    // The SHA-1 of the first script.
+    execute(store, activity, &["evalsha", "eca06311a091a5f01b538c5e061dc50ec8826663", "0"]);
+    execute(store, activity, &["fcall", "f", "0"]);
+    execute(store, activity, &["fcall_ro", "f", "0"]);
+    execute(store, activity, &["eval", "return {redis.error_reply('nested')}", "0"]);
+    let commands = BTreeMap::from_iter(activity.commands_since_reset());
+    let counts = ["eval", "eval_ro", "evalsha", "fcall", "fcall_ro"]
+        .map(|name| (commands[name].calls, commands[name].failed_calls));
+    assert_eq!(counts, [(4, 3), (3, 3), (1, 1), (1, 1), (1, 1)]);
+}
+
+#[test]
 fn slow_log_records_only_slow_commands_and_truncates_them() {
     let (store, activity) = (&mut Store::new(), &mut Activity::new(slow_clock_us));
     execute(store, activity, &["set", "k", "v"]);

@@ -142,6 +142,7 @@ fn memory(InfoData { stats, .. }: &InfoData<'_>) -> String {
         ("used_memory_peak", &stats.resident_peak_bytes),
         ("used_memory_peak_human", &human_size(stats.resident_peak_bytes)),
         ("used_memory_dataset", &used_bytes),
+        ("used_memory_scripts", &stats.scripts.memory_bytes),
         ("number_of_cached_scripts", &stats.scripts.scripts),
         ("number_of_functions", &stats.scripts.functions),
         ("number_of_libraries", &stats.scripts.libraries),

@@ -91,6 +91,10 @@ impl Store {
             scripts: sources::count(self),
             libraries: self.keyspace.database(LIBRARIES).table.len(),
             functions: self.keyspace.database(FUNCTIONS).table.len(),
+            memory_bytes: [SCRIPTS, LIBRARIES, FUNCTIONS]
+                .map(|db| self.keyspace.database(db).memory_bytes())
+                .iter()
+                .sum(),
         }
     }
 }

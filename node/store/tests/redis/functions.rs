@@ -172,7 +172,8 @@ fn libraries_are_in_the_state_hash_and_in_snapshots() {
     let mut loader = Loader::new(store.snapshot_head(), store.version());
     store.clone().snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
     let mut loaded = loader.finish().unwrap();
-    assert_eq!(loaded.script_counts(), ScriptCounts { scripts: 1, libraries: 1, functions: 2 });
+    let ScriptCounts { scripts, libraries, functions, memory_bytes } = loaded.script_counts();
+    assert_eq!((scripts, libraries, functions, memory_bytes > 0), (1, 1, 2, true));
     // Run on a new thread, whose thread-local cache of compiled scripts is empty.
     let reply = std::thread::spawn(move || apply(&mut loaded, &["FCALL", "b", "0"])).join();
     assert_eq!(reply.unwrap(), Reply::bulk("one"));

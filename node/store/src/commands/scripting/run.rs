@@ -79,7 +79,11 @@ pub(super) fn run(
     // only the difference.
     let charged_steps = budget.steps - lua_steps_left(execution);
     charge(execution, outcome.steps.saturating_sub(charged_steps))?;
-    reply.append_encoded(&outcome.reply.map_err(to_store_limit)?);
+    let encoded = outcome.reply.map_err(to_store_limit)?;
+    if encoded.starts_with(b"-") {
+        execution.log().note_failed_script();
+    }
+    reply.append_encoded(&encoded);
     Ok(())
 }
 
