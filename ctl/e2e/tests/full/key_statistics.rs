@@ -89,6 +89,18 @@ fn report(cluster: &TestCluster, options: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn memory_report_says_when_scripts_use_the_memory() {
+    let cluster = start(1, |_| {}).await;
+    let client = &mut Client::new(cluster.target(), 0);
+    debug_memory(&cluster, "").never_prints("Scripts");
+    for number in 0..20 {
+        let script = format!("return {number} --{}", "x".repeat(100_000));
+        call(client, &[b"SCRIPT", b"LOAD", script.as_bytes()]).await;
+    }
+    debug_memory(&cluster, "").prints("Scripts and functions use 2.").prints("20 scripts");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn memory_report_finds_the_pattern_that_fills_the_store() {
     let cluster = start(1, |spec| spec.behaviour.store_bytes_max = 12 << 20).await;
     let client = &mut Client::new(cluster.target(), 0);

@@ -4,7 +4,7 @@ mod patterns;
 mod reader;
 mod tally;
 
-use api::format::{group_digits, size};
+use api::format::{group_digits, pluralize, size};
 use serde_json::json;
 
 use self::reader::{Reader, Store};
@@ -42,6 +42,8 @@ pub struct Args {
 
 /// Longer key names are truncated in the tables.
 const NAME_CHARS_MAX: usize = 60;
+/// Scripts are mentioned if they use more than a twentieth of the memory.
+const SCRIPT_SHARE_DIVISOR: u64 = 20;
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let cluster = Cluster::load(&args.login, context).await?;
@@ -64,6 +66,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let json = json!({
         "used_bytes": store.used_bytes,
         "limit_bytes": store.limit_bytes,
+        "script_bytes": store.script_bytes,
         "key_count": store.key_count(),
         "sampled": is_sampled,
         "keys_read": report.read_count,
@@ -89,6 +92,14 @@ fn print(store: &Store, is_sampled: bool, report: &Report, context: &Context) {
         size(store.used_bytes),
         group_digits(store.key_count())
     ));
+    if store.script_bytes > store.used_bytes / SCRIPT_SHARE_DIVISOR {
+        ui.data_wrapped(format!(
+            "Scripts and functions use {} of it. The cache has {}: `SCRIPT FLUSH` removes them, \
+             and `FUNCTION LIST` shows the functions.",
+            size(store.script_bytes),
+            pluralize(store.script_count as usize, "script")
+        ));
+    }
     if report.read_count == 0 {
         return;
     }

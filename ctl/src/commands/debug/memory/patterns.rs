@@ -2,7 +2,8 @@
 //!
 //! A key is split into parts at delimiters such as `:`. Whatever looks like an id becomes `*`. So do
 //! the parts that follow one prefix in too many variants, such as user names, except for a start
-//! that many of them have in common.
+//! that many of them have in common. If that leaves too many patterns, only the parts that hold a
+//! noticeable share of the whole database keep their names.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +15,10 @@ const VARIANTS_MAX: usize = 64;
 const NAMED_SHARE_MIN: f64 = 0.02;
 /// Variants that share this many leading characters are candidates for a pattern such as `sess_*`.
 const STEM_CHARS: usize = 4;
-/// The variants are merged after this many keys, which bounds the memory.
-const MERGE_INTERVAL: u64 = 50_000;
+/// The variants are merged after this many new prefixes.
+const MERGE_INTERVAL: u64 = 10_000;
+/// The limit for the prefixes that remain after a merge. One takes up to a kilobyte.
+const PREFIXES_MAX: usize = 5_000;
 /// The rest of a key with more parts becomes one `*`.
 const PARTS_MAX: usize = 8;
 const PART_BYTES_MAX: usize = 80;
@@ -43,7 +46,10 @@ impl Sums {
 #[derive(Default)]
 pub(super) struct Patterns {
     root: Prefix,
-    added_count: u64,
+    /// The number of prefixes that were added since the last merge.
+    new_count: u64,
+    /// Whether there have been more than [`PREFIXES_MAX`] prefixes.
+    is_coarse: bool,
 }
 
 #[derive(Default)]
@@ -63,19 +69,32 @@ impl Patterns {
         let mut prefix = &mut self.root;
         prefix.total_bytes += sums.bytes;
         for part in split(key) {
-            prefix = prefix.children.entry(part).or_default();
+            prefix = prefix.children.entry(part).or_insert_with(|| {
+                self.new_count += 1;
+                Prefix::default()
+            });
             prefix.total_bytes += sums.bytes;
         }
         prefix.own.add(sums);
-        self.added_count += 1;
-        if self.added_count.is_multiple_of(MERGE_INTERVAL) {
-            self.root.merge_variants();
+        if self.new_count >= MERGE_INTERVAL {
+            self.merge();
+        }
+    }
+
+    fn merge(&mut self) {
+        self.new_count = 0;
+        if !self.is_coarse {
+            self.root.merge_variants(0.0);
+            self.is_coarse = self.root.count() > PREFIXES_MAX;
+        }
+        if self.is_coarse {
+            self.root.merge_variants(NAMED_SHARE_MIN * self.root.total_bytes);
         }
     }
 
     /// Returns each pattern with its sums.
     pub(super) fn into_groups(mut self) -> Vec<(String, Sums)> {
-        self.root.merge_variants();
+        self.merge();
         let mut groups = Vec::new();
         self.root.list("", &mut groups);
         groups
@@ -83,10 +102,16 @@ impl Patterns {
 }
 
 impl Prefix {
-    fn merge_variants(&mut self) {
-        self.has_values |= self.children.len() > VARIANTS_MAX;
+    fn count(&self) -> usize {
+        1 + self.children.values().map(Prefix::count).sum::<usize>()
+    }
+
+    /// Several variants that are each smaller than `floor_bytes` are merged, however few they are.
+    fn merge_variants(&mut self, floor_bytes: f64) {
+        let small_count = self.children.values().filter(|it| it.total_bytes < floor_bytes).count();
+        self.has_values |= self.children.len() > VARIANTS_MAX || small_count > 1;
         if self.has_values {
-            let bytes_min = NAMED_SHARE_MIN * self.total_bytes;
+            let bytes_min = floor_bytes.max(NAMED_SHARE_MIN * self.total_bytes);
             let mut by_stem: BTreeMap<String, Vec<(String, Prefix)>> = BTreeMap::new();
             for (part, child) in std::mem::take(&mut self.children) {
                 if child.total_bytes >= bytes_min && !part.contains('*') {
@@ -103,7 +128,7 @@ impl Prefix {
             }
         }
         for child in self.children.values_mut() {
-            child.merge_variants();
+            child.merge_variants(floor_bytes);
         }
     }
 
@@ -260,13 +285,31 @@ mod tests {
     }
 
     #[test]
+    fn few_variants_on_each_of_many_levels_need_bounded_memory() {
+        let mut random = SmallRng::seed_from_u64(1);
+        let mut patterns = Patterns::default();
+        for number in 0..200_000 {
+            let [region, service, host, metric, status] =
+                [4, 30, 40, 30, 3].map(|count| char::from(b'A' + random.random_range(0..count)));
+            let key = format!("m:{region}:{service}s:{host}h:{metric}m:{status}");
+            patterns.add(key.as_bytes(), Sums { keys: 1.0, bytes: 1.0, keys_without_ttl: 0.0 });
+            if number % 1_000 == 0 {
+                assert!(patterns.root.count() < PREFIXES_MAX + MERGE_INTERVAL as usize);
+            }
+        }
+        let groups = patterns.into_groups();
+        assert_eq!(groups.iter().map(|(_, sums)| sums.keys).sum::<f64>(), 200_000.0);
+        assert_eq!((groups.len(), groups[0].0.as_str()), (12, "m:A:*:*:*:A"));
+    }
+
+    #[test]
     fn many_variants_become_one_pattern_except_for_a_large_one() {
         let mut patterns = Patterns::default();
         let sums = |bytes| Sums { keys: 1.0, bytes, keys_without_ttl: 0.0 };
         let word = |number: u64| {
             String::from_iter(number.to_string().bytes().map(|it| char::from(it + 64)))
         };
-        for number in 0..3 * MERGE_INTERVAL / 2 {
+        for number in 0..75_000 {
             patterns.add(format!("user:{}:cart", word(number)).as_bytes(), sums(10.0));
         }
         patterns.add(b"user:index", sums(100_000.0));

@@ -32,6 +32,9 @@ pub(super) struct Store {
     pub(super) used_bytes: u64,
     /// 0 if there is no limit.
     pub(super) limit_bytes: u64,
+    /// The part of `used_bytes` that cached scripts and functions use.
+    pub(super) script_bytes: u64,
+    pub(super) script_count: u64,
     /// The index and key count of each database that has keys.
     databases: Vec<(u32, u64)>,
     ttl_count: u64,
@@ -57,6 +60,8 @@ impl Store {
             ttl_count: ttl_counts.fold(0, u64::saturating_add),
             used_bytes: number("used_memory:").ok_or_else(|| unexpected_reply("INFO"))?,
             limit_bytes: number("maxmemory:").unwrap_or(0),
+            script_bytes: number("used_memory_scripts:").unwrap_or(0),
+            script_count: number("number_of_cached_scripts:").unwrap_or(0),
             databases: (0..DATABASES)
                 .filter_map(|db| Some((db, number(&format!("db{db}:keys="))?)))
                 .collect(),
@@ -71,6 +76,7 @@ impl Store {
     pub(super) fn key_bytes(&self) -> u64 {
         self.used_bytes
             .saturating_sub(EMPTY_STORE_BYTES)
+            .saturating_sub(self.script_bytes)
             .saturating_sub(TTL_BYTES.saturating_mul(self.ttl_count))
     }
 }
