@@ -183,6 +183,12 @@ async fn sentinel_clients_are_notified_of_a_new_master_and_get_nothing_else_unau
         assert_eq!(flatten(&ask(&mut subscriber, "PING").await), "pong ");
         subscribers.push((subscriber, head));
     }
+    let mut node_redis = connect(&mut cluster, follower).await;
+    let patterns = "switch-master [-+]sdown +slave +sentinel [-+]odown +slave-reconf-done";
+    ask(&mut node_redis, &format!("PSUBSCRIBE {patterns}")).await;
+    for count in 2..=6 {
+        assert!(flatten(&node_redis.receive().await.unwrap()).ends_with(&format!(" {count}")));
+    }
     let mut client = connect(&mut cluster, follower).await;
     let too_many = format!("SUBSCRIBE{}", " +sdown".repeat(9).replace("sdown", &"s".repeat(200)));
     for request in
@@ -204,4 +210,5 @@ async fn sentinel_clients_are_notified_of_a_new_master_and_get_nothing_else_unau
             assert_eq!(message, format!("{head} +switch-master {name} {addresses}"));
         }
     }
+    assert_eq!(flatten(&ask(&mut node_redis, "PING").await), "pong ", "it gets no message");
 }

@@ -14,6 +14,10 @@ use crate::data::name_index::entry_bytes;
 const CHANNEL: &[u8] = b"+switch-master";
 /// The Lettuce client library subscribes to this pattern. No other pattern gets the message.
 const PATTERN: &[u8] = b"*";
+/// The patterns of node-redis. It must not get the message, because it would resend the commands
+/// that it has in flight.
+const SILENT_PATTERNS: [&[u8]; 6] =
+    [b"switch-master", b"[-+]sdown", b"[-+]odown", b"+slave", b"+sentinel", b"+slave-reconf-done"];
 /// Maximum memory for an unauthenticated client's subscriptions: enough for a dozen channels.
 const UNAUTHENTICATED_BYTES_MAX: usize = 2 << 10;
 
@@ -35,7 +39,8 @@ pub(super) fn allows(bytes: usize, call: Call<'_>, change: SubscriptionChange) -
     // All Sentinel event names start with `+` or `-`.
     let is_sentinel_event = |name: &[u8]| match change.topic {
         Topic::Channel => name.starts_with(b"+") || name.starts_with(b"-"),
-        _ => name == PATTERN,
+        Topic::Pattern => name == PATTERN || SILENT_PATTERNS.contains(&name),
+        Topic::ShardChannel => false,
     };
     let names = call.command.words_after(1);
     let added_bytes: usize = names.clone().map(entry_bytes).sum();
