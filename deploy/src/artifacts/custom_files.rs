@@ -11,7 +11,7 @@ use api::custom_files::{CustomFiles, Manifest};
 use hosts::{CustomFileKind, Monitor};
 use monitoring::monitor::custom::is_reserved;
 use monitoring::monitor::grafana::{DETAILS_UID, OVERVIEW_UID, SLOW_DATA_SOURCE_UID};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::yaml::Node;
 use crate::digest;
@@ -161,19 +161,33 @@ impl Merger {
         {
             return Err(format!("another dashboard has the uid {uid}"));
         }
-        // A dashboard that was exported for sharing has placeholders, which Grafana fills in only
-        // when it is imported by hand.
-        let mut text = text.to_owned();
-        for input in dashboard["__inputs"].as_array().into_iter().flatten() {
-            if let (Some(name), Some("prometheus")) =
-                (input["name"].as_str(), input["pluginId"].as_str())
-            {
-                text = text.replace(&format!("${{{name}}}"), SLOW_DATA_SOURCE_UID);
-            }
-        }
-        self.files.dashboards.push(text);
+        self.files.dashboards.push(resolve_placeholders(text, &dashboard));
         Ok(())
     }
+}
+
+/// Fills in the placeholders of a dashboard that was exported for sharing. Grafana does that only
+/// when a dashboard is imported by hand.
+fn resolve_placeholders(text: &str, dashboard: &Value) -> String {
+    let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
+    let mut inputs = items(&dashboard["__inputs"]);
+    // Some tools remove the list of inputs, but leave the usual placeholder.
+    let variables = items(&dashboard["templating"]["list"]);
+    if !variables.iter().any(|variable| variable["name"] == "DS_PROMETHEUS") {
+        inputs.push(json!({ "name": "DS_PROMETHEUS", "pluginId": "prometheus" }));
+    }
+    let mut text = text.to_owned();
+    for input in inputs {
+        let value = match (input["pluginId"].as_str(), &input["value"]) {
+            (Some("prometheus"), _) => json!(SLOW_DATA_SOURCE_UID).to_string(),
+            (None, constant @ Value::String(_)) => constant.to_string(),
+            _ => continue,
+        };
+        let name = input["name"].as_str().unwrap_or_default();
+        // The placeholder is inside a JSON string, so the value keeps its escapes but not its quotes.
+        text = text.replace(&format!("${{{name}}}"), &value[1..value.len() - 1]);
+    }
+    text
 }
 
 /// Returns the items of the list `key`, which must be the file's only setting.
@@ -234,9 +248,29 @@ mod tests {
     }
 
     #[test]
-    fn exported_dashboard_gets_our_data_source() {
-        let text = r#"{"title": "a", "__inputs": [{"name": "DS", "pluginId": "prometheus"}], "x": "${DS}"}"#;
-        let dashboards = convert(&[file(Dashboard, text)]).unwrap().dashboards;
-        assert!(dashboards[0].ends_with(r#""x": "paxos-prometheus-1m"}"#), "{dashboards:?}");
+    fn placeholders_of_an_exported_dashboard_are_resolved() {
+        let constant = json!({ "name": "VAR", "type": "constant", "value": "a\"b" });
+        let variable = json!({ "name": "DS_PROMETHEUS", "type": "datasource" });
+        for (inputs, variables, placeholder, value) in [
+            (
+                json!([{ "name": "DS", "pluginId": "prometheus" }]),
+                json!([]),
+                "${DS}",
+                SLOW_DATA_SOURCE_UID,
+            ),
+            (json!([constant]), json!([]), "${VAR}", "a\"b"),
+            (json!([]), json!([]), "${DS_PROMETHEUS}", SLOW_DATA_SOURCE_UID),
+            (json!([]), json!([variable]), "${DS_PROMETHEUS}", "${DS_PROMETHEUS}"),
+        ] {
+            let text = json!({
+                "title": "a", "__inputs": inputs, "templating": { "list": variables }, "x": placeholder,
+            });
+            let dashboards = convert(&[file(Dashboard, &text.to_string())]).unwrap().dashboards;
+            assert_eq!(
+                serde_json::from_str::<Value>(&dashboards[0]).unwrap()["x"],
+                value,
+                "{text}"
+            );
+        }
     }
 }
