@@ -355,6 +355,7 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
         // The agent kills the node after `STOP_TIMEOUT`, so systemd must wait longer.
         .replace("{{stop_seconds}}", &(STOP_TIMEOUT.as_secs() + 5).to_string())
         .replace("{{limits}}", &format!("{memory}LimitNOFILE={nofile}"))
+        .replace("{{deny_write_execute}}", if setup.generates_code { "no" } else { "yes" })
         .replace("{{protect_home}}", yes_if_hidden(HOME_DIRS))
         .replace("{{private_tmp}}", yes_if_hidden(TEMPORARY_DIRS))
 }
@@ -362,6 +363,15 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_unit_that_generates_code_may_execute_writable_memory() {
+        for (generates_code, value) in [(false, "yes"), (true, "no")] {
+            let setup = Setup { generates_code, ..Setup::default() };
+            let text = unit(Path::new("/opt/paxos"), NODE_ACCOUNT, &setup, Boot::System);
+            assert!(text.contains(&format!("\nMemoryDenyWriteExecute={value}\n")), "{text}");
+        }
+    }
 
     #[test]
     fn unit_lets_the_node_write_only_to_its_data_directory() {

@@ -37,6 +37,7 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
         forbids_cron: host.supervisor.forbids_cron(),
         nofile: host.limits.nofile,
         memory_max: host.limits.memory_max,
+        generates_code: host.role() == hosts::Role::Monitor,
     }
 }
 

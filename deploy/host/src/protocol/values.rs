@@ -60,6 +60,9 @@ pub struct Setup {
     pub nofile: Option<u64>,
     /// In bytes.
     pub memory_max: Option<u64>,
+    /// Whether a process compiles code while it runs, as some releases of Grafana do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub generates_code: bool,
 }
 
 impl Setup {
