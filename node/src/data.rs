@@ -49,6 +49,7 @@ mod reply_cache;
 mod requests;
 mod roll_call;
 mod route;
+mod standalone;
 mod tasks;
 mod tracking;
 mod transactions;
@@ -76,6 +77,7 @@ pub use self::pubsub::PubSubCounts;
 use self::reads::{PendingReads, ReadPath, Wait};
 use self::reply_cache::ReplyCache;
 use self::roll_call::RollCall;
+use self::standalone::StandaloneGateways;
 pub use self::tasks::{BackgroundTask, FinishedTask};
 use self::tracking::Trackers;
 pub use self::users::Deferred;
@@ -160,6 +162,7 @@ pub struct Data {
     reply_cache: ReplyCache,
     monitors: Monitors,
     roll_call: RollCall,
+    standalone_gateways: StandaloneGateways,
     write_logging: WriteLogging,
     blocking: Blocking,
     pubsub: PubSub,
@@ -209,6 +212,7 @@ impl Data {
             reply_cache: ReplyCache::default(),
             monitors: Monitors::default(),
             roll_call: RollCall::default(),
+            standalone_gateways: StandaloneGateways::default(),
             write_logging: WriteLogging::default(),
             blocking: Blocking::default(),
             pubsub: PubSub::new(memory::ring_bytes_max(&behaviour) as usize),
@@ -243,6 +247,7 @@ impl Data {
             self.reads.forget(id);
         }
         self.roll_call.remove(id);
+        self.standalone_gateways.remove(id);
         self.blocking.remove_waiter(id);
         self.background.cancel(|ticket| ticket.id.client_id == id);
         self.trackers.update(&mut self.clients.table, id);

@@ -239,6 +239,9 @@ impl DataThread {
         self.publish_us = None;
         self.data.profile.is_consensus_hung = self.latest_status.check_age().is_err();
         self.update_peers_in_profile();
+        if let Some(gateways) = self.data.take_standalone_gateways() {
+            self.latest_status.standalone_gateways.send_replace(gateways);
+        }
         let plain_count = match self.tls {
             Some(_) => self.connections.plaintext_clients().count(),
             None => self.connections.sockets.len(),

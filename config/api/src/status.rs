@@ -235,6 +235,20 @@ pub struct NodeStatus {
     pub age_ms: u64,
     /// Events that this node observed in the last hour. Filled in when `/status` is requested.
     pub events: Vec<Event>,
+    /// Filled in when `/status` is requested.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub standalone_gateways: Vec<StandaloneGateway>,
+}
+
+/// The gateways on one machine that send heartbeats to a node, but are not in the inventory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StandaloneGateway {
+    /// The IP address that they connect from.
+    pub host: String,
+    /// `None` for release 0.4, whose gateways say neither this nor whether they were installed.
+    pub release: Option<String>,
+    pub count: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

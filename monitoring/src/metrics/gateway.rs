@@ -1,6 +1,6 @@
 //! The metrics of `paxosctl gateway`. Prometheus adds the labels `cluster` and `instance`.
 
-use super::{Metric, counter, gauge};
+use super::{COMMIT_BUCKETS, Metric, counter, gauge, histogram};
 
 table! {
     INFO = gauge("paxos_gateway_info",
@@ -15,6 +15,9 @@ table! {
     MEMORY = gauge("paxos_gateway_memory_bytes", "Memory used for client commands and replies.");
     MEMORY_LIMIT = gauge("paxos_gateway_memory_limit_bytes", "The value of the --memory option.");
     COMMANDS = counter("paxos_gateway_commands_total", "Commands that received a reply.");
+    COMMAND_DURATION = histogram("paxos_gateway_command_duration_seconds", COMMIT_BUCKETS,
+        "Time from receiving a command until its reply, including any wait for a node. Commands that \
+         blocked, such as BLPOP on an empty list, are left out.");
     SHARED_COMMANDS = counter("paxos_gateway_shared_commands_total",
         "Commands that were sent on a shared upstream connection.");
     SHARED_UPSTREAMS = gauge("paxos_gateway_shared_links", "Upstream connections that are shared between clients.");

@@ -14,7 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use gateway_core::{Gateway, Output, SHARED_UPSTREAMS_MAX, Settings, Socket, TICK_US};
+use gateway_core::{
+    Gateway, Introduction, Output, SHARED_UPSTREAMS_MAX, Settings, Socket, TICK_US,
+};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use rustc_hash::FxHashMap;
@@ -28,6 +30,11 @@ use crate::os;
 use crate::report::Report;
 use crate::resolver::Resolver;
 
+const RELEASE: [&str; 3] = [
+    env!("CARGO_PKG_VERSION_MAJOR"),
+    env!("CARGO_PKG_VERSION_MINOR"),
+    env!("CARGO_PKG_VERSION_PATCH"),
+];
 const LISTENER: Token = Token(usize::MAX);
 const EVENTS_MAX: usize = 32 << 10;
 /// Maximum number of clients accepted per iteration.
@@ -125,8 +132,13 @@ impl EventLoop {
             memory_bytes_max: options.memory_bytes_max,
             secret: u128::from_le_bytes(secret.expose()),
         };
+        let mut gateway = Gateway::new(settings);
+        gateway.introduce_as(Introduction {
+            release: RELEASE.map(|number| number.parse().expect("cargo checks the version")),
+            is_installed: options.cluster_name.is_some(),
+        });
         Ok(EventLoop {
-            gateway: Gateway::new(settings),
+            gateway,
             report,
             poll,
             own_address,
@@ -263,6 +275,7 @@ impl EventLoop {
         for socket in self.sockets_where(|entry| entry.check_at_tick <= self.tick) {
             self.check(socket);
         }
+        self.report.note_durations(self.gateway.durations_us());
         self.gateway.tick(self.now_us);
         self.process_outputs();
         self.resolver

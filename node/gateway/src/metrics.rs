@@ -106,6 +106,14 @@ impl Metrics {
         *self.latest.lock().expect("no holder of this lock panics") = health;
     }
 
+    pub(crate) fn observe_durations(&self, durations_us: &[u64]) {
+        let histogram = self.exposition.histogram(&table::COMMAND_DURATION).local();
+        for duration_us in durations_us {
+            histogram.observe(*duration_us as f64 / 1e6);
+        }
+        histogram.flush();
+    }
+
     pub(crate) fn count_reroute(&self) {
         self.exposition.counter(&table::REROUTES).inc();
     }

@@ -26,7 +26,7 @@ pub struct Options {
     pub hold: Duration,
     /// Combined memory limit for all clients' buffered commands and replies.
     pub memory_bytes_max: usize,
-    /// The name of the cluster, for the metrics.
+    /// The name of the cluster, for the metrics. Only an installed gateway knows it.
     pub cluster_name: Option<String>,
 }
 

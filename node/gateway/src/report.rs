@@ -210,6 +210,10 @@ impl Report {
         *self.summary.get_or_insert_default().closed.entry(why).or_default() += 1;
     }
 
+    pub(crate) fn note_durations(&self, durations_us: &[u64]) {
+        self.metrics.observe_durations(durations_us);
+    }
+
     pub(crate) fn tick(&mut self, gateway: &Gateway) {
         self.nodes.retain(|address, _| gateway.conditions().any(|(known, _)| known == address));
         let readiness = match self.phase {

@@ -17,7 +17,7 @@ use std::ops::Range;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 
-pub use self::census::{GatewayReport, MISSING_FIELD, Placement, Roster};
+pub use self::census::{GatewayReport, Introduction, MISSING_FIELD, Placement, Roster};
 use super::command::{Command, put_word};
 
 /// The name of the command that carries a [`Request`] as its only argument.
@@ -195,6 +195,8 @@ pub enum Request {
     Age {
         ms: u64,
     },
+    /// Sent once on the heartbeat connection. There is no reply. Requires [`Status::roster`].
+    Introduce(Introduction),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

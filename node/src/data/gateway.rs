@@ -4,6 +4,7 @@
 //! These requests are not in the command table, so they never appear in statistics, `MONITOR`
 //! output or error messages.
 
+use api::status::StandaloneGateway;
 use rules::rule;
 use store::apply::SessionAction;
 use store::commands;
@@ -58,9 +59,15 @@ impl Data {
                 self.reject_gateway(id, &reason);
             }
             Request::Status { with_commands, .. } => {
+                if client.is_new() && !client.connection.is_upstream() {
+                    self.standalone_gateways.note(id, None);
+                }
                 self.roll_call.note_heartbeat(id, &self.clients.table);
                 let status = self.status(with_commands);
                 self.clients.reply_to_heartbeat(id, status);
+            }
+            Request::Introduce(introduction) if client.is_heartbeat => {
+                self.standalone_gateways.note(id, Some(introduction));
             }
             Request::Report(placement) if client.is_heartbeat => {
                 self.roll_call.note_placement(id, &placement, self.clients.table.now_us);
@@ -90,9 +97,10 @@ impl Data {
             Request::Resume(resumption) if !client.connection.is_subscriber() => {
                 self.begin_resume(id, resumption);
             }
-            Request::Upstream { .. } | Request::Resume(_) | Request::Report(_) => {
-                self.reject(id, &Reply::error(INVALID))
-            }
+            Request::Upstream { .. }
+            | Request::Resume(_)
+            | Request::Report(_)
+            | Request::Introduce(_) => self.reject(id, &Reply::error(INVALID)),
             Request::RollCall => {
                 let frame = Frame::RollCall(self.roll_call.reports(&self.clients.table));
                 if let Some(id) = self.clients.add_internal_request(id, Op::Local, 0) {
@@ -113,6 +121,11 @@ impl Data {
                 self.submit_session_action(id, SessionAction::Settle(chunk));
             }
         }
+    }
+
+    /// Returns the gateways that are not in the inventory, if they have changed since the last call.
+    pub fn take_standalone_gateways(&mut self) -> Option<Vec<StandaloneGateway>> {
+        self.standalone_gateways.take_changed(&self.clients.table)
     }
 
     /// Tells the gateways about the first direct client before that client gets a reply. They must

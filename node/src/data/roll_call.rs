@@ -31,7 +31,7 @@ struct Gateway {
     is_trusted: bool,
 }
 
-fn host_of(client: &Client) -> &str {
+pub(super) fn host_of(client: &Client) -> &str {
     let address = &client.connection.address;
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }

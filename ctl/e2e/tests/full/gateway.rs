@@ -18,7 +18,7 @@ use test_support::wait::until;
 
 use self::process::{Client, Gateway};
 use crate::tls::Encrypted;
-use e2e::local_cluster::{TIMEOUT, TestCluster, resident_bytes, start};
+use e2e::local_cluster::{TIMEOUT, TestCluster, resident_bytes, start, status_of};
 
 async fn until_blocked(cluster: &TestCluster, count: usize) {
     let are_blocked = async || {
@@ -48,6 +48,25 @@ fn count_in_a_pipeline(client: &mut Client, count: &mut u64) {
         *count += 1;
         client.expect(&format!(":{count}|${}|{count}", count.to_string().len()));
     }
+}
+
+#[tokio::test]
+async fn standalone_gateway_reports_its_release_and_its_latency() {
+    let mut cluster = start(1, |_| {}).await;
+    let (_, gateway) = gateway_at_leader(&mut cluster, "").await;
+    let listed = async || {
+        let gateways = status_of(&cluster, 1).await.standalone_gateways;
+        Vec::from_iter(gateways.into_iter().map(|it| (it.release.unwrap_or_default(), it.count)))
+    };
+    let expected = [(env!("CARGO_PKG_VERSION").to_owned(), 1)];
+    until("the node lists the gateway", async || listed().await == expected).await;
+    let mut client = gateway.connect();
+    client.call("SET k v", "+OK");
+    client.call("BLPOP none 1", "*-1");
+    gateway.until_metric("commands_total", |count| count == 2.0).await;
+    gateway.until_metric("command_duration_seconds_count", |count| count == 1.0).await;
+    drop(gateway);
+    until("the node lists no gateway", async || listed().await.is_empty()).await;
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use crate::events::{Event, Reason};
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
-use crate::requests::Requests;
+use crate::requests::{Pending, Requests};
 use crate::search::Search;
 use crate::sent_chunk::{Delay, ReplyStatus, SentChunk};
 use crate::sessions::Sessions;
@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     /// last flush. Each is paired with the [`Key`] that selects a suitable connection.
     pub(crate) offers: Vec<(Key, Socket)>,
     pub(crate) reply_count: u64,
+    /// See [`Gateway::durations_us`](crate::Gateway::durations_us).
+    pub(crate) durations_us: Vec<u64>,
     /// Number of commands sent on shared upstream connections.
     pub(crate) shared_count: u64,
 }
@@ -148,7 +150,7 @@ impl Client {
         }
         let cluster = shared.nodes.cluster();
         let bytes_max = cluster.map_or(INITIAL_COMMAND_BYTES_MAX, |it| it.command_bytes_max);
-        self.requests.parse(input, bytes_max as usize).unwrap_or_else(|error| {
+        self.requests.parse(input, bytes_max as usize, shared.now_us).unwrap_or_else(|error| {
             self.protocol_error = error.reply();
             self.end_input();
             input.len()
@@ -315,6 +317,7 @@ impl Client {
             (Some(Awaited::Settle), Frame::End) => self.end_chunk(true, shared),
             (Some(Awaited::Chunk(_)), Frame::Blocked(command)) => {
                 rule!(BlockedCommandKeepsItsIds, self.requests.replace_first(command.to_buf()));
+                self.requests.note_blocked();
                 self.note_delay(Delay::Blocked);
                 self.last_pop_blocked = true;
                 self.search.end();
@@ -362,13 +365,14 @@ impl Client {
 
     /// Forwards the reply to the oldest pending command.
     fn forward_reply(&mut self, reply: &[u8], shared: &mut Shared) {
-        let command =
+        let Pending { command, received_us } =
             self.requests.remove_first().expect("a sent command is kept until its reply arrives");
         match self.broadcast.take() {
             Some(broadcast) => shared.sockets.send(self.socket, &broadcast.merge(reply)),
             None => shared.sockets.send(self.socket, reply),
         }
         shared.reply_count += 1;
+        shared.durations_us.extend(received_us.map(|it| shared.now_us.saturating_sub(it)));
         self.abandonment.begin_wait(shared.now_us);
         self.first_sent_us = None;
         self.sharing = Sharing::No;

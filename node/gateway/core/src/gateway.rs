@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use resp::gateway::{Frame, InvalidFrame};
+use resp::gateway::{Frame, Introduction, InvalidFrame};
 
 use crate::abandonment::Stall;
 use crate::broadcast::Pool;
@@ -82,6 +82,7 @@ impl Gateway {
             has_spare_memory: true,
             offers: Vec::new(),
             reply_count: 0,
+            durations_us: Vec::new(),
             shared_count: 0,
         };
         let (clients, shared_upstreams) = Default::default();
@@ -90,7 +91,11 @@ impl Gateway {
 
     pub fn tick(&mut self, now_us: u64) {
         self.set_time(now_us);
+        self.shared.durations_us.clear();
         self.shared.stall.tick();
+        if self.clients.iter().len() > 0 {
+            self.shared.nodes.note_client();
+        }
         self.shared.nodes.tick(&mut self.shared.sockets);
         if self.shared.nodes.forget_replaced_cluster() {
             self.shared.sockets.report(Event::ClusterReplaced);
@@ -123,6 +128,11 @@ impl Gateway {
         self.shared.sockets.descriptors_max = Some(count);
     }
 
+    /// Sets what the gateway tells the nodes about itself, for `paxosctl status`.
+    pub fn introduce_as(&mut self, introduction: Introduction) {
+        self.shared.nodes.introduce_as(introduction);
+    }
+
     /// Replaces [`Settings::seeds`]. This does not reroute any client.
     pub fn set_seeds(&mut self, seeds: Vec<String>) {
         self.shared.nodes.set_seeds(seeds);
@@ -139,6 +149,7 @@ impl Gateway {
     }
 
     pub fn accept(&mut self) -> Socket {
+        self.shared.nodes.wake(&mut self.shared.sockets);
         let socket = self.shared.sockets.add(Role::Client);
         self.clients.add(socket, self.shared.now_us);
         socket
@@ -358,6 +369,12 @@ impl Gateway {
     /// Returns the address and the `CLIENT SETNAME` name of each client, in no particular order.
     pub fn clients(&self) -> impl Iterator<Item = (Option<SocketAddr>, &[u8])> {
         self.clients.iter().map(|client| client.address_and_name(&self.shared))
+    }
+
+    /// Returns the time from arrival to reply for the commands that were completed since the last
+    /// [`Gateway::tick`], including any wait for a node. Commands that blocked are left out.
+    pub fn durations_us(&self) -> &[u64] {
+        &self.shared.durations_us
     }
 
     pub fn stats(&self) -> Stats {

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use resp::Command;
 use resp::gateway::{
-    Capabilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Placement, Request, Status, UpstreamKind,
-    VERSION,
+    Capabilities, FURTHER_BYTES_MAX, Frame, Introduction, InvalidFrame, Placement, Request, Status,
+    UpstreamKind, VERSION,
 };
 use rustc_hash::FxHashSet;
 
@@ -24,6 +24,11 @@ use crate::sockets::{Role, Socket, Sockets};
 /// Interval between calls to [`Gateway::tick`](crate::Gateway::tick), which is also the heartbeat
 /// interval.
 pub const TICK_US: u64 = 100_000;
+/// A gateway is *idle* after this long without a client.
+const IDLE_TICKS: u64 = 100;
+/// The heartbeat interval of an idle gateway while the cluster is healthy. Each heartbeat wakes a
+/// node, which adds up with many gateways.
+const IDLE_HEARTBEAT_TICKS: u64 = 10;
 const SILENT_TICKS: u64 = 4;
 /// Clients are rerouted away from a node once it has not been serving for this many ticks while
 /// another node has. The delay is needed because followers start serving slightly later than a new
@@ -90,6 +95,8 @@ pub(crate) struct Nodes {
     rerouted_at_tick: Option<u64>,
     /// Where this gateway's clients were at the last tick.
     placement: Placement,
+    had_client_at_tick: u64,
+    introduction: Option<Introduction>,
 }
 
 impl Nodes {
@@ -107,6 +114,8 @@ impl Nodes {
             hold_ticks: hold_us.div_ceil(TICK_US),
             rerouted_at_tick: None,
             placement: Placement::default(),
+            had_client_at_tick: 0,
+            introduction: None,
         };
         for address in seeds {
             nodes.add(address, true);
@@ -147,8 +156,13 @@ impl Nodes {
     pub(crate) fn tick(&mut self, sockets: &mut Sockets) {
         self.tick += 1;
         self.update_members(sockets);
+        let may_skip = self.is_idle()
+            && self.leader.is_some()
+            && !self.tick.is_multiple_of(IDLE_HEARTBEAT_TICKS);
         for node in self.by_key.values_mut() {
-            node.heartbeat(self.tick, sockets);
+            if !(may_skip && node.is_known_to_serve()) {
+                node.heartbeat(self.tick, sockets);
+            }
             node.losses.forget_old(self.tick);
         }
         self.evaluate_paths(sockets);
@@ -159,6 +173,29 @@ impl Nodes {
             }
         }
         self.forget_previous_leader();
+    }
+
+    fn is_idle(&self) -> bool {
+        self.tick > self.had_client_at_tick + IDLE_TICKS
+    }
+
+    pub(crate) fn note_client(&mut self) {
+        self.had_client_at_tick = self.tick;
+    }
+
+    /// Call this when a client connects. An idle gateway then checks the nodes immediately, so that
+    /// the client does not wait for the next heartbeat to reveal a failure.
+    pub(crate) fn wake(&mut self, sockets: &mut Sockets) {
+        if self.is_idle() {
+            for node in self.by_key.values_mut().filter(|node| node.is_known_to_serve()) {
+                node.heartbeat(self.tick, sockets);
+            }
+        }
+        self.note_client();
+    }
+
+    pub(crate) fn introduce_as(&mut self, introduction: Introduction) {
+        self.introduction = Some(introduction);
     }
 
     fn evaluate_paths(&mut self, sockets: &mut Sockets) {
@@ -224,6 +261,13 @@ impl Nodes {
         node.heartbeat_sent_at_tick = None;
         node.id = Some(status.node);
         node.capabilities = status.capabilities;
+        // Only the first reply on a connection has the command names.
+        if let Some(introduction) = self.introduction
+            && status.roster.is_some()
+            && !status.repeatable.is_empty()
+        {
+            sockets.write(socket, |out| Request::Introduce(introduction).put(out));
+        }
         node.exchange.note_roster(status.roster.take(), self.tick);
         if !status.repeatable.is_empty() {
             self.repeatable = status.repeatable.drain(..).map(String::into_bytes).collect();
@@ -478,6 +522,11 @@ fn is_listed_in(command: Command<'_>, names: &FxHashSet<Vec<u8>>) -> bool {
 }
 
 impl Node {
+    /// Whether the node has replied to the last heartbeat, and said that it serves.
+    fn is_known_to_serve(&self) -> bool {
+        self.condition.serves() && self.socket.is_some() && self.heartbeat_sent_at_tick.is_none()
+    }
+
     /// Sends the next heartbeat, or marks the node as unresponsive if the previous one is overdue.
     fn heartbeat(&mut self, tick: u64, sockets: &mut Sockets) {
         if let (Some(socket), Some(heartbeat_sent_at_tick)) =

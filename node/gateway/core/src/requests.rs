@@ -13,8 +13,16 @@ const CAPACITY_KEPT: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     parser: RequestParser,
-    pending: VecDeque<CommandBuf>,
+    pending: VecDeque<Pending>,
     pending_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pending {
+    pub(crate) command: CommandBuf,
+    /// When the command arrived. `None` if it has waited for data, as `BLPOP` does, or behind such a
+    /// command. Its duration then says nothing about the cluster's speed.
+    pub(crate) received_us: Option<u64>,
 }
 
 /// Returns a buffered command's memory usage.
@@ -24,7 +32,12 @@ pub(crate) fn command_bytes(command: &CommandBuf) -> usize {
 
 impl Requests {
     /// Queues the complete commands in `input`. Returns the number of bytes consumed.
-    pub(crate) fn parse(&mut self, input: &[u8], bytes_max: usize) -> Result<usize, ProtocolError> {
+    pub(crate) fn parse(
+        &mut self,
+        input: &[u8],
+        bytes_max: usize,
+        now_us: u64,
+    ) -> Result<usize, ProtocolError> {
         let limits = RequestLimits::authenticated(bytes_max);
         let mut used = 0;
         while let Some(request) = self.parser.parse(&input[used..], &limits)? {
@@ -39,7 +52,8 @@ impl Requests {
                 false => request.command.to_buf(),
             };
             self.pending_bytes += command_bytes(&command);
-            self.pending.push_back(command);
+            let is_timed = self.pending.back().is_none_or(|last| last.received_us.is_some());
+            self.pending.push_back(Pending { command, received_us: is_timed.then_some(now_us) });
             if self.parser.memory_bytes() > PARSER_BYTES_KEPT {
                 self.parser = RequestParser::default();
             }
@@ -48,12 +62,12 @@ impl Requests {
     }
 
     pub(crate) fn get(&self, index: usize) -> Option<Command<'_>> {
-        self.pending.get(index).map(CommandBuf::as_command)
+        self.pending.get(index).map(|it| it.command.as_command())
     }
 
     /// Returns the commands, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Command<'_>> {
-        self.pending.iter().map(CommandBuf::as_command)
+        self.pending.iter().map(|it| it.command.as_command())
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -64,19 +78,26 @@ impl Requests {
         self.pending.is_empty()
     }
 
-    pub(crate) fn remove_first(&mut self) -> Option<CommandBuf> {
-        let command = self.pending.pop_front()?;
-        self.pending_bytes -= command_bytes(&command);
+    pub(crate) fn remove_first(&mut self) -> Option<Pending> {
+        let first = self.pending.pop_front()?;
+        self.pending_bytes -= command_bytes(&first.command);
         if self.pending.is_empty() {
             self.pending.shrink_to(CAPACITY_KEPT);
         }
-        Some(command)
+        Some(first)
     }
 
     pub(crate) fn replace_first(&mut self, command: CommandBuf) {
         self.remove_first();
         self.pending_bytes += command_bytes(&command);
-        self.pending.push_front(command);
+        self.pending.push_front(Pending { command, received_us: None });
+    }
+
+    /// Call this when the oldest command starts to wait for data.
+    pub(crate) fn note_blocked(&mut self) {
+        for pending in &mut self.pending {
+            pending.received_us = None;
+        }
     }
 
     pub(crate) fn pending_bytes(&self) -> usize {

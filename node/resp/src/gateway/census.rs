@@ -20,6 +20,15 @@ pub struct Roster {
     pub absent: Vec<u32>,
 }
 
+/// What a gateway says about itself. It has no text, because its sender is not authenticated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct Introduction {
+    /// The major, minor and patch version.
+    pub release: [u16; 3],
+    /// Whether `paxosctl up` installed the gateway.
+    pub is_installed: bool,
+}
+
 /// Where the clients of one gateway are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Placement {

@@ -38,6 +38,7 @@ impl Endpoints {
             backup: crate::status::backup_files::installed_report(),
             needs_host_check: crate::os::binary::needs_host_check(),
             events: self.history.lock().expect("lock is not poisoned").events(),
+            standalone_gateways: self.latest_status.standalone_gateways.borrow().clone(),
             ..self.latest_status.newest()?
         })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use api::status::NodeStatus;
+use api::status::{NodeStatus, StandaloneGateway};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -15,14 +15,16 @@ const SILENCE_MS_MAX: u128 = 2_000;
 pub struct LatestStatus {
     pub metrics: Arc<Metrics>,
     pub started: Instant,
+    /// Set by the data thread.
+    pub standalone_gateways: watch::Sender<Vec<StandaloneGateway>>,
     newest: watch::Sender<Option<(Instant, Arc<NodeStatus>)>>,
     presence: Mutex<Presence>,
 }
 
 impl LatestStatus {
     pub fn new(metrics: Arc<Metrics>) -> LatestStatus {
-        let (newest, presence) = Default::default();
-        LatestStatus { metrics, started: Instant::now(), newest, presence }
+        let (standalone_gateways, newest, presence) = Default::default();
+        LatestStatus { metrics, started: Instant::now(), standalone_gateways, newest, presence }
     }
 
     /// Publishes a new status. The consensus thread calls this every 100 ms, and whenever the

@@ -23,6 +23,8 @@ pub(crate) struct Harness {
     reasons: Vec<Reason>,
     /// Number of [`Event::LeftInDoubt`] events.
     doubt_count: usize,
+    /// Number of heartbeats that got a reply.
+    pub(crate) heartbeat_count: u64,
 }
 
 pub(crate) fn status(node: u32, members: &[u32]) -> Status {
@@ -62,6 +64,7 @@ impl Harness {
             closed,
             reasons,
             doubt_count,
+            heartbeat_count: 0,
         };
         harness.set_members(&[1, 2, 3]);
         harness.run_ticks(2);
@@ -88,12 +91,17 @@ impl Harness {
         for _ in 0..ticks {
             self.now_us += TICK_US;
             self.gateway.tick(self.now_us);
-            self.take_outputs();
-            for (socket, address) in self.heartbeats.clone() {
-                let Some(status) = self.nodes.get(&address).cloned() else { continue };
-                if !self.take(socket).is_empty() {
-                    self.reply(socket, &[Frame::Status(Box::new(status))]);
-                }
+            self.reply_to_heartbeats();
+        }
+    }
+
+    pub(crate) fn reply_to_heartbeats(&mut self) {
+        self.take_outputs();
+        for (socket, address) in self.heartbeats.clone() {
+            let Some(status) = self.nodes.get(&address).cloned() else { continue };
+            if !self.take(socket).is_empty() {
+                self.heartbeat_count += 1;
+                self.reply(socket, &[Frame::Status(Box::new(status))]);
             }
         }
     }

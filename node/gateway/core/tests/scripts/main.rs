@@ -2,7 +2,9 @@
 //! against real nodes.
 
 mod broadcasts;
+mod durations;
 mod harness;
+mod idle;
 mod limits;
 mod members;
 mod paths;
