@@ -28,7 +28,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use api::status::{Ballot, NodeStatus, SCHEMA_VERSION};
+use api::status::{Ballot, NodeStatus, SCHEMA_VERSION, StandaloneGateway};
 use serde::{Deserialize, Serialize};
 
 use crate::sample::{Failure, Sample, ServiceSample, Via};
@@ -130,6 +130,8 @@ pub struct ClusterStatus {
     pub rows: Vec<Row>,
     #[serde(rename = "companions", skip_serializing_if = "Services::is_empty", skip_deserializing)]
     pub services: Services,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standalone_gateways: Vec<StandaloneGateway>,
     /// Root causes first.
     #[serde(rename = "hints")]
     pub problems: Vec<Problem>,
@@ -277,6 +279,7 @@ pub fn evaluate(observations: &Observations, expectations: &Expectations) -> Clu
         backup: Backups::from_statuses(&view.statuses),
         history_ms: view.members().filter_map(NodeStatus::history_ms).max(),
         rows,
+        standalone_gateways: services.standalone_gateways(&view),
         services,
         problems,
     }

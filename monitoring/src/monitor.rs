@@ -130,8 +130,14 @@ const FILES: [(&str, &str); 4] = [
     ("alertmanager/inhibit-rules.yml", alertmanager::INHIBIT_RULES),
     (PROMETHEUS_CONFIG, include_str!("../prometheus/prometheus.yml")),
     ("prometheus/rules/recording.yml", include_str!("../prometheus/rules/recording.yml")),
-    ("prometheus/rules/alerts.yml", include_str!("../prometheus/rules/alerts.yml")),
+    ("prometheus/rules/alerts.yml", ALERTS),
 ];
+const ALERTS: &str = include_str!("../prometheus/rules/alerts.yml");
+
+/// Returns the names of our alerts, causes before their symptoms.
+pub fn alert_names() -> impl Iterator<Item = &'static str> {
+    ALERTS.lines().filter_map(|line| line.trim_start().strip_prefix("- alert: "))
+}
 
 /// A Prometheus template that links to the runbook on a running node. If no node is running, the
 /// alert refers to the file in the repository instead.

@@ -26,6 +26,9 @@ pub struct Overview {
     pub verdict: Health,
     /// The reason for the verdict, as a sentence.
     pub meaning: String,
+    /// What a healthy verdict does not cover, such as `monitor unknown`. The page then says so in
+    /// its headline, and is not green.
+    pub blind_spot: Option<&'static str>,
     pub facts: Vec<String>,
     /// Root causes first.
     pub problems: Vec<Problem>,
@@ -186,10 +189,16 @@ pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u
             problems.insert(0, Problem { cause, advice: None, is_warning: false });
         }
     }
+    let blind_spot =
+        cluster_status.services.blind_spot().filter(|_| cluster_status.verdict == Health::Healthy);
+    if blind_spot.is_some() {
+        meaning += " This node cannot check everything, but `paxosctl status` can.";
+    }
     let events = timeline::merge(&statuses, own_id).into_iter().map(TimelineEvent::from).collect();
     Overview {
         seen_from: configuration.name_of(own_id),
         meaning,
+        blind_spot,
         facts: cluster_status.facts(),
         services: cluster_status.services.samples.iter().map(Service::from).collect(),
         alerts: cluster_status.services.alerts().map(|alerts| alerts.critical.clone()),

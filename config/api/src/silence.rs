@@ -12,6 +12,8 @@ pub struct Silence {
     /// The name of the node or gateway. For [`Scope::Other`], the silence's matchers.
     pub name: String,
     pub remaining_seconds: u64,
+    /// Whether it covers the alert for a lost quorum.
+    pub hides_outage: bool,
 }
 
 /// What a silence covers.

@@ -16,6 +16,7 @@ const COLUMN_GAP: usize = 2;
 /// The indentation of wrapped lines, which equals the width of `hint: `.
 const WRAP_INDENT: usize = 6;
 const FACT_GAP: &str = "   ";
+const NARROW_COLUMNS: usize = 80;
 
 /// The space available for a view.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +78,16 @@ impl View {
     /// Adds a line of short status items, such as `leader n1`. The line wraps only between items.
     pub fn facts(&mut self, facts: impl IntoIterator<Item = impl Into<Cell>>) {
         self.parts.push((Priority::Essential, Part::facts(facts)));
+    }
+
+    /// Like [`View::facts`], but wraps at [`NARROW_COLUMNS`] even in a pipe or a wider terminal.
+    pub fn narrow_facts(&mut self, mut facts: &[String]) {
+        while !facts.is_empty() {
+            let fits = |count| measure_text_width(&facts[..count].join(FACT_GAP)) <= NARROW_COLUMNS;
+            let count = (2..=facts.len()).take_while(|count| fits(*count)).last().unwrap_or(1);
+            self.facts(&facts[..count]);
+            facts = &facts[count..];
+        }
     }
 
     /// Adds a sentence after a label such as `hint: `. Commands in backticks wrap only if

@@ -8,6 +8,7 @@ use api::messages::{Command, Verb, message};
 use api::service::{AlertStatus, Role, Status};
 use api::shutdown::ShutdownRisk;
 use api::silence::{Scope, Silence};
+use api::status::StandaloneGateway;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
@@ -88,6 +89,21 @@ impl Services {
         self.monitor()?.status()?.alerts.as_ref()
     }
 
+    /// Returns the gateways outside the inventory, as seen by the node that knows the most of them.
+    pub(super) fn standalone_gateways(&self, view: &View<'_>) -> Vec<StandaloneGateway> {
+        let lists = view.members().map(|node| &node.standalone_gateways);
+        let mut gateways = lists.max_by_key(|list| list.len()).cloned().unwrap_or_default();
+        // The nodes cannot tell whether a gateway of release 0.4 is one of the inventory's.
+        let is_upgraded = |status: &Status| {
+            status.siblings.is_empty()
+                && view.members().all(|node| node.version_and_build() == status.release)
+        };
+        if !self.gateways().all(|gateway| gateway.status().is_some_and(is_upgraded)) {
+            gateways.retain(|gateway| gateway.release.is_some());
+        }
+        gateways
+    }
+
     /// Returns the active silences that the monitor reports.
     pub(super) fn silences(&self) -> &[Silence] {
         self.alerts().and_then(|alerts| alerts.silences.as_deref()).unwrap_or_default()
@@ -120,7 +136,11 @@ impl Services {
         let monitor = self.monitor()?;
         if monitor.state() == ServiceState::NotReady {
             Some("its monitor is not working")
-        } else if monitor.is_broken() || monitor.is_off() || self.has_lost_receivers() {
+        } else if monitor.is_broken()
+            || monitor.is_off()
+            || self.has_lost_receivers()
+            || self.silences().iter().any(|it| it.scope == Scope::Other && it.hides_outage)
+        {
             Some("nobody will be paged")
         } else if self.silences().iter().any(|silence| silence.scope == Scope::Cluster) {
             Some("its alerts are silenced")
@@ -153,6 +173,17 @@ impl Services {
         (!parts.is_empty()).then(|| format!("{} {state}", parts.join(" and ")))
     }
 
+    /// Returns what this view cannot know because it has not checked a service.
+    pub fn blind_spot(&self) -> Option<&'static str> {
+        let is_unchecked = |it: &ServiceSample| it.state() == ServiceState::Unknown;
+        match (self.monitor().is_some_and(is_unchecked), self.gateways().any(is_unchecked)) {
+            (true, true) => Some("gateways and monitor unknown"),
+            (true, false) => Some("monitor unknown"),
+            (false, true) => Some("gateways unknown"),
+            (false, false) => None,
+        }
+    }
+
     /// Returns the problems that running services report. Their strings are untrusted, so they are
     /// truncated.
     pub(super) fn problems(&self, view: &View<'_>) -> Vec<Problem> {
@@ -169,6 +200,7 @@ impl Services {
                 found.push(Problem::new(Severity::Degrades, cause).advise(advice));
             }
             if service.role == Role::Monitor {
+                found.extend(self.silences().iter().filter_map(blanket_silence));
                 found.extend(
                     self.silences().iter().filter_map(|it| self.obsolete_silence(name, it, view)),
                 );
@@ -208,6 +240,16 @@ impl Services {
         let advice = message!(Verb::Start.on(monitor), " removes the silence");
         is_running.then(|| Problem::new(severity, cause).advise(advice))
     }
+}
+
+/// Reports a silence of an operator that would hide an outage. For those of planned stops, see
+/// [`Services::obsolete_silence`].
+fn blanket_silence(silence: &Silence) -> Option<Problem> {
+    let cause = format!("a silence would hide an outage: {}", silence.describe());
+    let page = Verb::MonitorPage.with("alertmanager");
+    let advice = message!("expire it in Alertmanager. ", page, " opens the monitor's own");
+    (silence.scope == Scope::Other && silence.hides_outage)
+        .then(|| Problem::new(Severity::Degrades, cause).advise(advice))
 }
 
 /// Returns the headline's clause about failed deliveries, unless another receiver gets the same

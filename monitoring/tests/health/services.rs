@@ -102,7 +102,8 @@ fn silence_that_outlasts_its_planned_stop_is_reported() {
         (Scope::Node, "n9", false, "exit 0"),
         (Scope::Other, "job=mine", false, "exit 0"),
     ] {
-        let silence = Silence { scope, name: name.to_owned(), remaining_seconds: 60 };
+        let hides_outage = scope == Scope::Cluster;
+        let silence = Silence { scope, name: name.to_owned(), remaining_seconds: 60, hides_outage };
         let monitor =
             running(None, AlertStatus { silences: Some(vec![silence]), ..AlertStatus::default() });
         let services = vec![("gw", Role::Gateway, ready()), ("monitor", Role::Monitor, monitor)];
@@ -145,4 +146,30 @@ fn unfinished_command_comes_first_and_withholds_other_commands_but_hides_no_prob
     kill(&mut observations.nodes, 3);
     observations.from_hosts.push(Problem::blocker("a restore is unfinished", "finish it"));
     insta::assert_snapshot!(summary(&observations));
+}
+
+#[test]
+fn silence_on_all_alerts_degrades_the_cluster() {
+    let name = "alertname=~.+".to_owned();
+    let silence = Silence { name, hides_outage: true, ..Silence::default() };
+    let alerts = AlertStatus { silences: Some(vec![silence]), ..AlertStatus::default() };
+    let summary = summary(&observe(vec![("monitor", Role::Monitor, running(None, alerts))]));
+    for part in ["nobody will be paged", "would hide an outage: alertname=~.+", "exit 12"] {
+        assert!(summary.contains(part), "{summary}");
+    }
+}
+
+#[test]
+fn status_page_is_not_green_while_it_cannot_check_a_service() {
+    let unchecked = || Err(Failure::NotChecked(String::new()));
+    for (gateway, monitor, blind_spot) in [
+        (ready(), ready(), None),
+        (ready(), unchecked(), Some("monitor unknown")),
+        (unchecked(), ready(), Some("gateways unknown")),
+        (unchecked(), unchecked(), Some("gateways and monitor unknown")),
+    ] {
+        let services = vec![("gw", Role::Gateway, gateway), ("monitor", Role::Monitor, monitor)];
+        let overview = monitoring::overview::overview(&observe(services), &[], 1);
+        assert_eq!(overview.blind_spot, blind_spot);
+    }
 }

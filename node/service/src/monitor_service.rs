@@ -7,6 +7,7 @@ mod component;
 mod custom_files;
 mod deliveries;
 mod direct_alerts;
+mod disk;
 mod periodic;
 mod samples;
 pub(crate) mod silences;
@@ -43,9 +44,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for Prometheus to start. It then gets two more scrape intervals to produce its
 /// first results.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+const GRAFANA_TIMEOUT: Duration = Duration::from_secs(15);
 const GRAFANA_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The disk counts as full if it has less free space than this.
-const FREE_BYTES_MIN: u64 = 1 << 20;
 
 pub(crate) struct MonitorService {
     settings: Settings,
@@ -62,6 +62,7 @@ pub(crate) struct MonitorService {
     /// When Prometheus was last seen to have recent samples, or when the monitor started if that
     /// has not happened yet.
     saw_nodes_at: Instant,
+    started_at: Instant,
     dashboard_check: Periodic<Option<String>>,
     host_probes: Periodic<()>,
     metrics: Arc<Exposition>,
@@ -74,11 +75,12 @@ impl MonitorService {
         access_file: &Path,
         access: &Access,
     ) -> Result<MonitorService> {
-        let [prometheus, grafana, alertmanager] =
-            monitor::commands(&settings.data_dir, monitor_settings).map(Component::new);
         let password = Password::read_or_create(&settings.data_dir).with_context(|| {
             format!("cannot keep a password in {}", settings.data_dir.display())
         })?;
+        let mut commands = monitor::commands(&settings.data_dir, monitor_settings);
+        commands[0].args.extend(disk::size_limit_option(&settings.data_dir));
+        let [prometheus, grafana, alertmanager] = commands.map(Component::new);
         let mut service = MonitorService {
             settings: settings.clone(),
             own: monitor_settings.clone(),
@@ -100,6 +102,7 @@ impl MonitorService {
             // outage as already notified and send nothing.
             alertmanager: alertmanager.remove_before_start(monitor::NOTIFICATION_LOG),
             saw_nodes_at: Instant::now(),
+            started_at: Instant::now(),
             dashboard_check: Periodic::new(GRAFANA_CHECK_INTERVAL),
             host_probes: Periodic::new(monitor_settings.components.scrape_interval),
             metrics: Arc::new(Exposition::new(TABLE)?),
@@ -171,11 +174,12 @@ impl MonitorService {
 
     /// A reload would not be enough, because the command line depends on the custom files.
     async fn restart_prometheus(&mut self) {
-        let command = monitor::prometheus_command(
+        let mut command = monitor::prometheus_command(
             &self.settings.data_dir,
             &self.own,
             &self.custom.prometheus,
         );
+        command.args.extend(disk::size_limit_option(&self.settings.data_dir));
         self.prometheus.restart_with(command).await;
     }
 
@@ -190,10 +194,14 @@ impl MonitorService {
         }
         let has_receivers =
             self.own.alertmanager_config.is_some() || !access.receivers.integrations().is_empty();
-        for (component, is_needed) in [
-            (&mut self.prometheus, true),
-            (&mut self.grafana, false),
-            (&mut self.alertmanager, has_receivers),
+        // Alerts do not depend on Grafana, so the monitor waits only briefly for it to start.
+        let awaits_grafana =
+            self.started_at.elapsed() < GRAFANA_TIMEOUT && !self.grafana.fails_to_start();
+        // The columns: the component, whether it must be installed, and whether it must be ready.
+        for (component, is_needed, is_awaited) in [
+            (&mut self.prometheus, true, true),
+            (&mut self.alertmanager, has_receivers, true),
+            (&mut self.grafana, false, awaits_grafana),
         ] {
             let name = component.name();
             if !component.is_installed() {
@@ -209,7 +217,8 @@ impl MonitorService {
                     status.components.push(name.to_owned());
                     status.protected_components.extend(is_protected.then(|| name.to_owned()));
                 }
-                Err(why) => _ = status.problem.get_or_insert(format!("{name} {why}")),
+                Err(why) if is_awaited => _ = status.problem.get_or_insert(format!("{name} {why}")),
+                Err(why) => status.dashboard_problem = Some(format!("{name} {why}")),
             }
         }
         if self.alertmanager.is_ready()
@@ -229,7 +238,7 @@ impl MonitorService {
         status: &mut Status,
     ) -> bool {
         let dir = &self.settings.data_dir;
-        if is_full(dir) {
+        if disk::is_full(dir) {
             status.problem = Some(format!("the disk of {} is full", dir.display()));
         } else if samples.are_current {
             self.saw_nodes_at = Instant::now();
@@ -318,7 +327,7 @@ impl Service for MonitorService {
                 .take(UNREAD_NAMES_MAX)
                 .map(|target| target.node.clone())
                 .collect(),
-            dashboard_problem: self.dashboard_problem(),
+            dashboard_problem: status.dashboard_problem.take().or_else(|| self.dashboard_problem()),
             alerts: Some(alerts),
             custom_files: Some(self.custom_status.clone()),
             ..status
@@ -353,9 +362,4 @@ async fn is_host_reachable(address: &str) -> bool {
         Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
         Err(_) => false,
     }
-}
-
-fn is_full(dir: &Path) -> bool {
-    rustix::fs::statvfs(dir)
-        .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN)
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use api::format::{duration, millis, pluralize, summarize_names};
 use api::service::Role;
+use api::status::StandaloneGateway;
 use monitoring::health::{ClusterStatus, Health, Row, ServiceState};
 use monitoring::sample::ServiceSample;
 use serde_json::{Value, json};
@@ -64,20 +65,26 @@ pub(super) struct Extras<'a> {
 pub(super) fn view(ui: &Ui, status: &ClusterStatus, extras: &Extras<'_>) -> View {
     let mut view = View::default();
     view.text("", headline(status));
-    view.facts(statistics(status));
-    for facts in [extras.activity, &status.facts()] {
-        if !facts.is_empty() {
-            view.facts(facts);
-        }
+    for facts in [&statistics(status)[..], extras.activity, &status.facts()] {
+        view.narrow_facts(facts);
     }
     view.empty_line();
     let nodes = status.rows.iter().map(|row| node_cells(row, extras.wide.is_some()));
+    let standalone = standalone_rows(&status.standalone_gateways, extras.wide.is_some());
     match &extras.wide {
-        None => view.table(&COLUMNS, &OPTIONAL_COLUMNS, nodes.chain(service_rows(status))),
+        None => view.table(
+            &COLUMNS,
+            &OPTIONAL_COLUMNS,
+            nodes.chain(service_rows(status)).chain(standalone),
+        ),
         Some((details, node_names)) => {
             let services =
                 status.services.samples.iter().map(|it| wide_service_cells(it, node_names));
-            view.table(&[&COLUMNS[..], &WIDE_COLUMNS].concat(), &[], nodes.chain(services));
+            view.table(
+                &[&COLUMNS[..], &WIDE_COLUMNS].concat(),
+                &[],
+                nodes.chain(services).chain(standalone),
+            );
             if let Some(facts) = status.services.monitor().and_then(monitor_facts) {
                 view.facts(facts);
             }
@@ -165,6 +172,27 @@ fn service_rows(status: &ClusterStatus) -> Vec<Vec<Cell>> {
         }
     }
     rows.into_iter().map(|(cells, _)| cells).collect()
+}
+
+/// Returns one row per machine, or one per release if there are many machines.
+fn standalone_rows(gateways: &[StandaloneGateway], is_wide: bool) -> Vec<Vec<Cell>> {
+    let shares_rows = gateways.len() > GATEWAY_ROWS_MAX && !is_wide;
+    let mut counts: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+    for StandaloneGateway { host, release, count } in gateways {
+        let key = (if shares_rows { "-" } else { host }, release.as_deref().unwrap_or("0.4"));
+        let total = counts.entry(key).or_default();
+        *total = total.saturating_add(*count);
+    }
+    let row = |((host, release), count): ((&str, &str), usize)| {
+        let name = if count == 1 { "standalone".to_owned() } else { format!("{count} standalone") };
+        let mut cells =
+            vec![name.into(), "gateway".into(), format!("{host:.47}").into(), "up".into()];
+        cells.resize(COLUMNS.len() - 1, "-".into());
+        cells.push(short_version(release).into());
+        cells.resize(COLUMNS.len() + WIDE_COLUMNS.len(), "-".into());
+        cells
+    };
+    counts.into_iter().map(row).collect()
 }
 
 /// Returns the cells for [`COLUMNS`] and [`WIDE_COLUMNS`].

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Attempts {
-    pub(super) succeeded: u64,
+    /// Depending on the program and its version, this may include the failed attempts.
+    pub(super) sent: u64,
     pub(super) failed: u64,
 }
 
@@ -36,7 +37,7 @@ fn counters(metrics: &str, total_metric: &str, failed: &str) -> Counters {
     let failed = BTreeMap::from_iter(series(metrics, failed));
     let receiver_attempts = |(name, count): (&str, u64)| {
         let failed = failed.get(name).copied().unwrap_or(0);
-        (name.to_owned(), Attempts { succeeded: count.saturating_sub(failed), failed })
+        (name.to_owned(), Attempts { sent: count, failed })
     };
     series(metrics, total_metric).map(receiver_attempts).collect()
 }
@@ -51,27 +52,40 @@ fn series<'a>(metrics: &'a str, metric: &'a str) -> impl Iterator<Item = (&'a st
 }
 
 /// Tracks the receivers whose latest attempt failed.
-#[derive(Default)]
 pub(super) struct Failures {
+    /// Decides from the increase of the counters whether a receiver fails.
+    is_failure: fn(Attempts) -> bool,
     counters: Counters,
     failing: BTreeSet<String>,
 }
 
 impl Failures {
+    /// Alertmanager counts every attempt as sent. Equal numbers of failures and successes mean that
+    /// a retry succeeded.
+    pub(super) fn of_alertmanager() -> Failures {
+        Failures::new(|new| 2 * new.failed > new.sent)
+    }
+
+    /// The counters of Prometheus cannot be subtracted: up to 3.0, one counts batches and the other
+    /// alerts, and from 3.10, only successes count as sent.
+    pub(super) fn of_prometheus() -> Failures {
+        Failures::new(|new| new.failed > 0)
+    }
+
+    fn new(is_failure: fn(Attempts) -> bool) -> Failures {
+        Failures { is_failure, counters: Counters::new(), failing: BTreeSet::new() }
+    }
+
     pub(super) fn update(&mut self, counters: Counters) {
         for (name, now) in &counters {
             // Use the previous values only if no counter decreased. The counters are reset when
             // Alertmanager or Prometheus restarts.
-            let was_not_reset =
-                |it: &&Attempts| it.failed <= now.failed && it.succeeded <= now.succeeded;
+            let was_not_reset = |it: &&Attempts| it.failed <= now.failed && it.sent <= now.sent;
             let before = self.counters.get(name).filter(was_not_reset).copied().unwrap_or_default();
-            let failed = now.failed - before.failed;
-            let succeeded = now.succeeded - before.succeeded;
-            // Equal numbers of failures and successes mean that a retry succeeded, so the receiver
-            // is not failing.
-            if failed > succeeded {
+            let new = Attempts { sent: now.sent - before.sent, failed: now.failed - before.failed };
+            if (self.is_failure)(new) {
                 self.failing.insert(name.clone());
-            } else if succeeded > 0 {
+            } else if new.sent > 0 {
                 self.failing.remove(name);
             }
         }
@@ -96,9 +110,29 @@ impl Failures {
 mod tests {
     use super::*;
 
+    /// A batch of five alerts fails twice, and then a batch of one succeeds.
+    #[test]
+    fn failure_and_recovery_are_seen_in_each_version_of_prometheus() {
+        for (version, steps) in [
+            ("2.42", [(5, 1), (10, 2), (11, 2)]),
+            ("3.1", [(5, 5), (10, 10), (11, 10)]),
+            ("3.10", [(0, 5), (0, 10), (1, 10)]),
+        ] {
+            let mut failures = Failures::of_prometheus();
+            let verdicts = steps.map(|(sent, errors)| {
+                failures.update(of_prometheus(&format!(
+                    "prometheus_notifications_sent_total{{alertmanager=\"a\"}} {sent}\n\
+                     prometheus_notifications_errors_total{{alertmanager=\"a\"}} {errors}\n"
+                )));
+                failures.failing().contains("a")
+            });
+            assert_eq!(verdicts, [true, true, false], "{version}");
+        }
+    }
+
     #[test]
     fn receiver_stays_failing_until_its_next_success_even_across_a_restart() {
-        let mut failures = Failures::default();
+        let mut failures = Failures::of_alertmanager();
         for (total_metric, failed, is_failing) in [
             (0, 0, false),
             (2, 1, false),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::service::ComponentSettings;
-use monitoring::monitor::custom::is_reserved;
+use monitoring::monitor;
 use monitoring::monitor::password::Password;
 use serde_json::Value;
 
@@ -30,13 +30,10 @@ pub(super) async fn read(settings: &ComponentSettings, password: &Password) -> O
     // `up == 1`, but returns no samples.
     let targets_query = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
     let critical = current("ALERTS{alertname=~'Paxos.+',severity='critical',alertstate='firing'}");
-    let mut alerts = query(settings, password, &critical).await?;
-    alerts.sort_by_key(|labels| (label(labels, "rank"), label(labels, "alertname")));
-    let mut critical_alerts =
-        Vec::from_iter(alerts.iter().map(|labels| label(labels, "alertname")));
-    critical_alerts.dedup();
+    let alerts = query(settings, password, &critical).await?;
     // The operator's own alerts say nothing about the cluster's health.
-    critical_alerts.retain(|name| is_reserved("alert", name));
+    let mut critical_alerts = Vec::from_iter(monitor::alert_names().map(str::to_owned));
+    critical_alerts.retain(|name| alerts.iter().any(|labels| labels["alertname"] == *name));
     let targets = query(settings, password, &targets_query).await?;
     Some(Samples {
         are_current: !query(settings, password, &health_query).await?.is_empty(),

@@ -15,6 +15,7 @@ use api::silence::{Scope, Silence};
 use futures_util::future::join_all;
 use monitoring::date;
 use monitoring::monitor::alertmanager::INHIBITOR_ALERT;
+use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -24,7 +25,9 @@ use crate::Runner;
 use crate::service::read_access;
 
 const CREATOR: &str = "paxosctl";
+const QUORUM_LOST: &str = "PaxosQuorumLost";
 const ALL_GATEWAYS_DOWN: &str = "PaxosAllGatewaysDown";
+const SILENCES_PATH: &str = "/api/v2/silences";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for the running monitor to show a change in its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +48,7 @@ struct Entry {
     /// See [`Silence::name`].
     name: String,
     ends_at: SystemTime,
+    hides_outage: bool,
 }
 
 /// Returns the matchers for the alerts that a planned stop causes, and for no others. In
@@ -74,7 +78,7 @@ fn matchers(cluster: &str, scope: Scope, name: &str) -> Vec<Matcher> {
 
 impl Entry {
     /// Parses an item of Alertmanager's list. Returns `None` unless the silence is active.
-    fn parse(json: &Value) -> Option<Entry> {
+    fn parse(json: &Value, cluster: &str) -> Option<Entry> {
         if json["status"]["state"] != "active" {
             return None;
         }
@@ -93,7 +97,8 @@ impl Entry {
             (Scope::Cluster, String::new())
         };
         let ends_at = date::parse(json["endsAt"].as_str()?)?;
-        Some(Entry { id: json["id"].as_str()?.to_owned(), scope, name, ends_at })
+        let hides_outage = hides_outage(&matchers, cluster);
+        Some(Entry { id: json["id"].as_str()?.to_owned(), scope, name, ends_at, hides_outage })
     }
 
     /// Returns whether the planned stop is over. A host that has left the inventory counts as
@@ -114,7 +119,28 @@ impl Entry {
     }
 }
 
+/// Returns whether a silence with these matchers covers the alert for a lost quorum. That alert
+/// inhibits its symptoms even while it is silenced, so nothing else would be sent either.
+fn hides_outage(matchers: &[Matcher], cluster: &str) -> bool {
+    let label = |name: &str| match name {
+        "alertname" | "outage" => QUORUM_LOST,
+        "severity" => "critical",
+        "cluster" => cluster,
+        _ => "",
+    };
+    matchers.iter().all(|matcher| matcher.accepts(label(&matcher.name)))
+}
+
 impl Matcher {
+    /// A pattern that only Alertmanager can compile is assumed to match nothing.
+    fn accepts(&self, value: &str) -> bool {
+        let is_match = match self.is_regex {
+            true => Regex::new(&format!("^(?:{})$", self.value)).is_ok_and(|it| it.is_match(value)),
+            false => self.value == value,
+        };
+        is_match == self.is_equal
+    }
+
     fn text(&self) -> String {
         let operator = match (self.is_equal, self.is_regex) {
             (true, false) => "=",
@@ -160,7 +186,19 @@ impl Client<'_> {
     }
 
     async fn entries(&self) -> Result<Vec<Entry>> {
-        Ok(self.get_list("/api/v2/silences").await?.iter().filter_map(Entry::parse).collect())
+        let list = self.get_list(SILENCES_PATH).await?;
+        Ok(list.iter().filter_map(|json| Entry::parse(json, self.cluster)).collect())
+    }
+
+    /// Like [`Client::entries`], but also returns the silences in a shared Alertmanager that hide an
+    /// outage of this cluster without naming it.
+    async fn relevant_entries(&self) -> Result<Vec<Entry>> {
+        let mut entries = self.entries().await?;
+        if self.is_shared {
+            let all = Client { is_shared: false, ..*self }.entries().await.unwrap_or_default();
+            entries.extend(all.into_iter().filter(|entry| entry.hides_outage));
+        }
+        Ok(entries)
     }
 
     /// Creates silences, and removes the previous ones for the same hosts.
@@ -179,7 +217,7 @@ impl Client<'_> {
                 "createdBy": CREATOR,
                 "comment": format!("Planned stop by {operator}. `paxosctl start` removes this silence."),
             });
-            web::post(self.alertmanager.url("/api/v2/silences"), silence.to_string()).await?;
+            web::post(self.alertmanager.url(SILENCES_PATH), silence.to_string()).await?;
             for entry in previous.iter().filter(|it| it.scope == scope && it.name == name) {
                 self.remove(entry).await?;
             }
@@ -267,13 +305,13 @@ pub(super) async fn list(
     others: Vec<Alertmanager>,
 ) -> Vec<Silence> {
     let clients = clients(&cluster, own.as_ref(), &others);
-    let lists = join_all(clients.iter().map(Client::entries)).await;
+    let lists = join_all(clients.iter().map(Client::relevant_entries)).await;
     let mut entries = Vec::from_iter(lists.into_iter().flatten().flatten());
     entries.sort_by(|a, b| (a.scope, &a.name, b.ends_at).cmp(&(b.scope, &b.name, a.ends_at)));
     entries.dedup_by(|a, b| a.scope == b.scope && a.name == b.name);
-    let describe = |Entry { scope, name, ends_at, .. }| {
+    let describe = |Entry { scope, name, ends_at, hides_outage, .. }| {
         let remaining = ends_at.duration_since(SystemTime::now()).unwrap_or_default();
-        Silence { scope, name, remaining_seconds: remaining.as_secs() }
+        Silence { scope, name, remaining_seconds: remaining.as_secs(), hides_outage }
     };
     entries.into_iter().map(describe).collect()
 }
@@ -331,4 +369,35 @@ async fn await_status(runner: &Runner, silences: Vec<Silence>) -> Result<()> {
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_silence_that_covers_a_lost_quorum_hides_an_outage() {
+        for (list, hides) in [
+            ("alertname =~ .+", true),
+            ("cluster = demo", true),
+            ("severity = critical, cluster =~ de.*|other", true),
+            ("alertname != Watchdog", true),
+            ("alertname = PaxosQuorumLost", true),
+            ("alertname =~ Paxos", false),
+            ("cluster = other", false),
+            ("severity !~ critical|info", false),
+            ("cluster = demo, node = n1", false),
+        ] {
+            let matcher = |text: &str| {
+                let [name, operator, value] = Vec::from_iter(text.split(' '))[..] else { panic!() };
+                let (is_regex, is_equal) = (operator.ends_with('~'), operator.starts_with('='));
+                Matcher { name: name.to_owned(), value: value.to_owned(), is_regex, is_equal }
+            };
+            let matchers = Vec::from_iter(list.split(", ").map(matcher));
+            assert_eq!(hides_outage(&matchers, "demo"), hides, "{list}");
+        }
+        for scope in [Scope::Node, Scope::Gateway, Scope::AllGateways] {
+            assert!(!hides_outage(&matchers("demo", scope, "n1"), "demo"));
+        }
+    }
 }

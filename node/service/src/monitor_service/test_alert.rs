@@ -54,16 +54,14 @@ pub(crate) async fn send(
         } else {
             DeliveryOutcome::Delivered
         };
-        let outcome = match attempts {
-            Attempts { succeeded: 1.., failed: 0 } => success,
+        let outcome = match (attempts.sent.saturating_sub(attempts.failed), attempts.failed) {
+            (1.., 0) => success,
             // With our generated configuration, a mix of failures and successes is a successful
             // retry. In an operator-supplied one, it could be two receivers of the same kind, only
             // one of which works.
-            Attempts { succeeded: 1.., .. } if !expected.is_empty() => success,
-            Attempts { failed: 0, .. } => {
-                DeliveryOutcome::Failed { reason: format!("no response within {timeout:?}") }
-            }
-            Attempts { .. } => {
+            (1.., _) if !expected.is_empty() => success,
+            (_, 0) => DeliveryOutcome::Failed { reason: format!("no response within {timeout:?}") },
+            _ => {
                 let error = error.as_deref().unwrap_or("none");
                 DeliveryOutcome::Failed { reason: format!("last Alertmanager error: {error}") }
             }
@@ -97,7 +95,7 @@ async fn send_and_track(
         attempts = deliveries::of_alertmanager(&read().await?);
         for (name, now) in &mut attempts {
             let before = before.get(name).copied().unwrap_or_default();
-            now.succeeded = now.succeeded.saturating_sub(before.succeeded);
+            now.sent = now.sent.saturating_sub(before.sent);
             now.failed = now.failed.saturating_sub(before.failed);
         }
         attempts.retain(|name, it| *it != Attempts::default() || expected.contains(&name.as_str()));

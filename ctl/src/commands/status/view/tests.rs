@@ -85,15 +85,19 @@ fn unreachable() -> Failure {
     Failure::Unreachable("no route to host".into())
 }
 
-#[track_caller]
-fn screen(status: &ClusterStatus, activity: &[String]) -> String {
+fn text_of(status: &ClusterStatus, activity: &[String], columns: usize) -> String {
     #[derive(Parser)]
     struct Options {
         #[command(flatten)]
         global: Global,
     }
     let ui = Ui::new(&Options::parse_from(["paxosctl"]).global);
-    let text = view(&ui, status, &Extras { activity, wide: None }).to_text(80);
+    view(&ui, status, &Extras { activity, wide: None }).to_text(columns)
+}
+
+#[track_caller]
+fn screen(status: &ClusterStatus, activity: &[String]) -> String {
+    let text = text_of(status, activity, 80);
     // Two rows remain for the name of the inventory and for the prompt.
     assert!(text.lines().count() <= 22, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
@@ -157,4 +161,37 @@ fn watch_shows_the_time_and_rates() {
     let mut activity = vec!["2027-01-04T03:00:00Z".to_owned()];
     activity.extend(watch::rates(&before, &now, Duration::from_secs(2)));
     insta::assert_snapshot!(screen(&now, &activity));
+}
+
+fn lines_in_a_pipe(status: &ClusterStatus) -> Vec<String> {
+    text_of(status, &[], usize::MAX).lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn healthy_status_fits_into_80_columns_without_a_terminal() {
+    let lines = lines_in_a_pipe(&evaluate(|_| {}));
+    assert!(lines.iter().all(|line| line.len() <= 80), "{lines:#?}");
+}
+
+#[test]
+fn standalone_gateways_are_listed_with_their_release() {
+    let rows = |count: u8, installed_release: &str| {
+        let gateway = |number| StandaloneGateway {
+            host: format!("10.0.1.{number}"),
+            release: (number > 1).then(|| "0.5.0".to_owned()),
+            count: 1,
+        };
+        let lines = lines_in_a_pipe(&evaluate(|it| {
+            let node = &mut it.nodes[1].outcome.as_mut().unwrap().status;
+            node.standalone_gateways = (1..=count).map(gateway).collect();
+            it.services[0].outcome.as_mut().unwrap().release = installed_release.to_owned();
+        }));
+        let rows = lines.iter().filter(|line| line.contains("standalone"));
+        Vec::from_iter(rows.map(|row| Vec::from_iter(row.split_whitespace()).join(" ")))
+    };
+    let old = "standalone gateway 10.0.1.1 up - - - 0.4";
+    let new = "standalone gateway 10.0.1.2 up - - - 0.5.0";
+    assert_eq!(rows(2, RELEASE), [old, new]);
+    assert_eq!(rows(2, "0.4.0+another"), [new], "the old one may be the inventory's");
+    assert_eq!(rows(41, RELEASE)[1], "40 standalone gateway - up - - - 0.5.0");
 }

@@ -223,9 +223,10 @@ function showLine(overview) {
 
 function show(overview) {
   meanings = new Map(overview.terms.map(({ word, meaning }) => [word, meaning]));
-  document.title = `${overview.verdict} – ${overview.cluster}`;
+  const word = overview.blind_spot ? `nodes healthy, ${overview.blind_spot}` : overview.verdict;
+  document.title = `${word} – ${overview.cluster}`;
   write(at("cluster"), `${overview.cluster}, seen from ${overview.seen_from}`);
-  showVerdict(overview.verdict, overview.verdict, overview.meaning);
+  showVerdict(overview.blind_spot ? "partial" : overview.verdict, word, overview.meaning);
   fill(at("facts"), overview.facts, listItem, writeWithTerms);
   at("next").hidden = overview.problems.length === 0;
   fill(at("problems"), overview.problems, () => copyOf("problem"), showProblem);

@@ -101,9 +101,10 @@ fn other_accounts_and_web_pages_cannot_use_the_monitor() {
     };
     system.write_inventory(&[1], &services(""));
     system.ctl("up --yes").expect(0);
-    system.await_status(&["scrapes 2 of 2 targets", "runs prometheus, grafana, alertmanager"]);
+    system.await_status(&["scrapes 2 of 2 targets", "runs prometheus, alertmanager, grafana"]);
 
     other_account_is_rejected(&system);
+    system.sh("n2", "grep -qa 'storage.tsdb.retention.[s]ize=[1-9]' /proc/[0-9]*/cmdline");
     until("Prometheus scrapes Alertmanager, and sends it an alert", || {
         inbox.at("/s3cret").iter().any(|it| it.contains("Mine"))
     });
@@ -122,6 +123,14 @@ fn other_accounts_and_web_pages_cannot_use_the_monitor() {
     let config = system.sh("n1", &format!("{CURL} {monitor}:7385/api/v1/status/config"));
     assert!(config.contains("basic_auth") && !config.contains(&password(&system)), "{config}");
     assert_eq!(code_on(&system, "n2", "127.0.0.1:7387/api/v2/status"), 401);
+
+    broken_grafana_is_only_a_warning(&system);
+}
+
+fn broken_grafana_is_only_a_warning(system: &System) {
+    system.sh("n2", "install /bin/false /usr/local/bin/grafana");
+    system.ctl("restart -n monitor --yes").expect(0);
+    system.await_status(&["is healthy", "warning: grafana exited"]);
 }
 
 fn password(system: &System) -> String {
