@@ -1,44 +1,61 @@
 # Makes Alertmanager send only the cause of an outage. The rules match only this project's alerts, and only
 # within one cluster, so they are safe in a shared Alertmanager. If you write your own configuration, add
 # them to its `inhibit_rules`, and route `severity="info"` to a receiver that sends nothing.
+#
+# A silenced alert still inhibits others, so each cause lists only its own consequences. Its label `outage`
+# repeats its name, and is also on the PaxosOutageInhibitor that outlasts it.
 inhibit_rules:
-  # An outage inhibits those with a higher rank, and all warnings. A silenced alert still inhibits others,
-  # so alerts about stopped gateways are excluded: planned work must not hide a real outage.
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="1"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank=~"[2-9]"']
+  # Nodes that have diverged stop.
+  - source_matchers: ['outage="PaxosStateDivergence"']
+    target_matchers: ['alertname=~"Paxos(QuorumLost|NoLeader|ChosenStalled)"']
     equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="2"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank=~"[3-9]"']
-    equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="3"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank=~"[4-9]"']
-    equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="4"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank=~"[5-9]"']
-    equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="5"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank=~"[6-9]"']
-    equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="6"', 'scope!="gateways"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank=~"[7-9]"']
-    equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="7"', 'scope!="gateways"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank=~"[8-9]"']
-    equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="8"']
-    target_matchers: ['alertname=~"Paxos.+"', 'rank="9"']
-    equal: [cluster]
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank=~".+"', 'scope!="gateways"']
-    target_matchers: ['alertname=~"Paxos.+"', 'severity="warning"']
-    equal: [cluster]
-  - source_matchers: ['alertname="PaxosMonitorBlind"']
-    target_matchers: ['alertname=~"Paxos.+"', 'severity="warning"']
+  - source_matchers: ['outage=~"Paxos(StateDivergence|QuorumLost)"']
+    target_matchers: ['alertname=~"Paxos(NodeDown|NodeRestarting|QuorumAtRisk)"']
     equal: [cluster]
 
-  # PaxosAllGatewaysDown inhibits the alerts for each gateway, and PaxosGatewayDead those for its own.
-  - source_matchers: ['alertname=~"Paxos.+"', 'rank="6"', 'scope="gateways"']
-    target_matchers: ['alertname=~"PaxosGateway(Dead|Down|Restarting)"']
+  # Without a leader, nothing is replicated.
+  - source_matchers: ['outage=~"Paxos(StateDivergence|QuorumLost|NoLeader)"']
+    target_matchers: ['alertname=~"Paxos(FrequentLeaderChanges|PreemptionStorm|FollowerLagging|LogHoles)"']
     equal: [cluster]
-  - source_matchers: ['alertname="PaxosGatewayDead"']
-    target_matchers: ['alertname=~"PaxosGateway(Down|Restarting)"']
+  # A cluster that does not serve fails its gateways and clients.
+  - source_matchers: ['outage=~"Paxos(StateDivergence|QuorumLost|NoLeader|ChosenStalled)"']
+    target_matchers: ['alertname=~"Paxos(GatewayReachesNoNode|ClientsRefused|ClientErrors|CommitSlow)"']
+    equal: [cluster]
+  - source_matchers: ['outage="PaxosCertificateExpired"']
+    target_matchers: ['alertname=~"Paxos(GatewayReachesNoNode|ClientsRefused|CertificateExpiresSoon)"']
+    equal: [cluster]
+
+  # Requests that exceed a limit get errors.
+  - source_matchers: ['outage="PaxosReadOnly"']
+    target_matchers: ['alertname=~"Paxos(RequestsKeepFailing|RequestsRefused)"', 'limit="disk"']
+    equal: [cluster]
+  - source_matchers: ['outage="PaxosStoreFull"']
+    target_matchers: ['alertname=~"Paxos(RequestsKeepFailing|RequestsRefused)"', 'limit="data"']
+    equal: [cluster]
+  - source_matchers: ['outage="PaxosRequestsKeepFailing"']
+    target_matchers: ['alertname="PaxosRequestsRefused"']
+    equal: [cluster, limit]
+  - source_matchers: ['outage=~"Paxos(ReadOnly|StoreFull|RequestsKeepFailing)"']
+    target_matchers: ['alertname="PaxosClientErrors"']
+    equal: [cluster]
+
+  - source_matchers: ['outage="PaxosAllGatewaysDown"']
+    target_matchers: ['alertname=~"Paxos(GatewayDead|GatewayDown)"']
+    equal: [cluster]
+  - source_matchers: ['outage="PaxosGatewayDead"']
+    target_matchers: ['alertname="PaxosGatewayDown"']
     equal: [cluster, instance]
+  - source_matchers: ['outage="PaxosGatewayReachesNoNode"']
+    target_matchers: ['alertname="PaxosClientsRefused"']
+    equal: [cluster, instance]
+  - source_matchers: ['alertname="PaxosMonitorBlind"']
+    target_matchers: ['alertname="PaxosMetricsAbsent"']
+    equal: [cluster]
+
+  # These alerts cannot fire during the worse outage, so the rules only keep them from being sent as resolved.
+  - source_matchers: ['outage="PaxosQuorumLost"']
+    target_matchers: ['alertname="PaxosNoLeader"']
+    equal: [cluster]
+  - source_matchers: ['outage=~"Paxos(QuorumLost|NoLeader)"']
+    target_matchers: ['alertname=~"Paxos(ReadOnly|ChosenStalled|RequestsKeepFailing)"']
+    equal: [cluster]

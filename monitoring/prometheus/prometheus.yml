@@ -33,7 +33,7 @@ scrape_configs:
         regex: '(paxos|process)_\w+;[\w.-]{0,63};[\w.-]{0,63};\w{0,63}'
       # Alerts set these labels. If two series differed only in them, the rule would fail for all nodes.
       - action: labeldrop
-        regex: severity|alertname|rank|scope
+        regex: severity|alertname|outage
       # The dashboards select by these labels, so a node must not be able to claim another name.
       - {source_labels: [__name__, cluster], regex: 'paxos_(?:node|gateway)_info;(.*)', target_label: cluster_name}
       - {source_labels: [__name__, node], regex: 'paxos_node_info;(.*)', target_label: node_name}
@@ -54,7 +54,7 @@ scrape_configs:
         source_labels: [__name__]
         regex: '(paxos_gateway|process)_\w+'
       - action: labeldrop
-        regex: severity|alertname|rank|scope|node
+        regex: severity|alertname|outage|node
       - {source_labels: [__name__, cluster], regex: 'paxos_gateway_info;(.*)', target_label: cluster_name}
     file_sd_configs:
       - files: [gateways*.yml]

@@ -14,10 +14,16 @@ use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
 use monitoring::monitor::{render, write};
 use serde_json::Value;
 
+#[path = "rules/copies.rs"]
+mod copies;
+#[path = "rules/display.rs"]
+mod display;
 #[path = "rules/outages.rs"]
 mod outages;
 #[path = "rules/panels.rs"]
 mod panels;
+#[path = "rules/robust.rs"]
+mod robust;
 
 const RECORDING: &str = include_str!("../prometheus/rules/recording.yml");
 const ALERTS: &str = include_str!("../prometheus/rules/alerts.yml");
@@ -28,11 +34,17 @@ fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// Runs the promtool of the system and that of Prometheus 3. Returns the output of the first that
-/// fails, or else of the last. If one is not installed, prints the reason and returns `None`.
-#[expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
+/// Like [`each_promtool`], but returns only the first failure, or else the last success.
 fn promtool(args: &[&str]) -> Option<(bool, String)> {
-    let mut result = None;
+    let mut results = each_promtool(args)?;
+    results.iter().find(|(passed, _)| !passed).cloned().or(results.pop())
+}
+
+/// Runs the promtool of the system and that of Prometheus 3. Returns whether each passed, and its
+/// output. If one is not installed, prints the reason and returns `None`.
+#[expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
+fn each_promtool(args: &[&str]) -> Option<Vec<(bool, String)>> {
+    let mut results = Vec::new();
     for (binary, source) in [
         (PathBuf::from("promtool"), "Debian: prometheus"),
         (crate_path(PROMTOOL_3), "run `ctl/xtask/scripts/servers prometheus-3`"),
@@ -46,12 +58,9 @@ fn promtool(args: &[&str]) -> Option<(bool, String)> {
             }
         };
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        result = Some((output.status.success(), format!("{}: {text}", binary.display())));
-        if !output.status.success() {
-            break;
-        }
+        results.push((output.status.success(), format!("{}: {text}", binary.display())));
     }
-    result
+    Some(results)
 }
 
 /// Returns the names of the series in an expression: our metrics, process metrics and recorded
@@ -76,30 +85,25 @@ fn named<'a>(rules: &'a str, key: &str) -> Vec<&'a str> {
     rules.lines().filter_map(|line| line.trim_start().strip_prefix(prefix.as_str())).collect()
 }
 
-/// Returns the expressions of a rules file. An expression is on one line, or is an indented block.
+/// Returns the expressions of a rules file. Each is on one line, because it is generated.
 fn expressions(rules: &str) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
-    let mut block: Option<usize> = None;
-    for line in rules.lines() {
-        let indent = line.len() - line.trim_start().len();
-        if let Some(outer) = block {
-            if line.is_empty() || indent > outer {
-                found.last_mut().unwrap().push_str(line);
-                found.last_mut().unwrap().push('\n');
-                continue;
-            }
-            block = None;
-        }
-        match line.trim_start().strip_prefix("expr: ") {
-            Some("|") => {
-                found.push(String::new());
-                block = Some(indent);
-            }
-            Some(expression) => found.push(expression.to_owned()),
-            None => {}
+    let quoted = rules.lines().filter_map(|line| line.trim_start().strip_prefix("expr: "));
+    quoted.map(|expression| expression.trim_matches('\'').to_owned()).collect()
+}
+
+/// Returns a rule file with the rules whose names occur in `text`, and the recording rules that they
+/// use. promtool is slow, and evaluates the rules of one group in order.
+fn rules_named_in(text: &str) -> String {
+    let rules = [RECORDING, ALERTS].into_iter().flat_map(|file| file.split("\n  - name: ").skip(1));
+    let rules = Vec::from_iter(rules.flat_map(|group| group.split("\n      - ").skip(1)));
+    let mut selected = String::new();
+    for rule in rules.into_iter().rev() {
+        let (_, name) = rule.lines().next().unwrap().split_once(": ").unwrap();
+        if text.contains(name) || (rule.starts_with("record") && selected.contains(name)) {
+            selected.insert_str(0, &format!("\n      - {rule}"));
         }
     }
-    found
+    format!("groups:\n  - name: all\n    rules:{selected}")
 }
 
 fn all_metrics() -> impl Iterator<Item = &'static metrics::Metric> {
@@ -178,10 +182,16 @@ fn every_alert_is_explained_and_tested_both_ways() {
 #[test]
 #[ignore = "needs promtool"]
 fn promtool_accepts_the_rules_and_their_tests_pass() {
-    let tests: Vec<String> = fs::read_dir(crate_path("prometheus/rules/tests"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path().to_str().unwrap().to_owned())
-        .collect();
+    let dir = tempfile::tempdir().unwrap();
+    let mut tests = Vec::new();
+    for entry in fs::read_dir(crate_path("prometheus/rules/tests")).unwrap().map(Result::unwrap) {
+        let text = fs::read_to_string(entry.path()).unwrap();
+        let test = dir.path().join(entry.file_name());
+        let rules = test.with_extension("rules");
+        fs::write(&rules, rules_named_in(&text)).unwrap();
+        fs::write(&test, format!("rule_files: [{rules:?}]\n{text}")).unwrap();
+        tests.push(test.display().to_string());
+    }
     let check = ["check", "rules", "rules/recording.yml", "rules/alerts.yml"];
     let test: Vec<&str> =
         ["test", "rules"].into_iter().chain(tests.iter().map(String::as_str)).collect();
@@ -282,10 +292,7 @@ fn check_dashboard(text: &str) {
         assert!(!targets.is_empty(), "{title}: no queries");
         assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}: hard-coded data source");
     }
-    let annotations = dashboard["annotations"]["list"].as_array().unwrap().iter();
-    let annotations = annotations.filter_map(|annotation| annotation["expr"].as_str());
-    let panels = panels::queries().into_iter().map(|(_, query)| query);
-    for expression in annotations.map(str::to_owned).chain(panels) {
+    for (_, expression) in panels::queries().into_iter().chain(panels::annotations()) {
         for series in series_names(&expression) {
             assert!(known(series), "{series} in `{expression}` is not a known metric");
         }
@@ -349,15 +356,6 @@ fn only_panels_with_a_time_axis_use_range_queries() {
     }
 }
 
-/// Grafana gives a stat without data the color of its lowest threshold.
-#[test]
-fn stat_without_data_is_never_green() {
-    for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
-        let base_color = &panel["fieldConfig"]["defaults"]["thresholds"]["steps"][0]["color"];
-        assert!(panel["type"] != "stat" || base_color != "green", "{}", panel["title"]);
-    }
-}
-
 /// A state timeline must use fixed colors. With threshold-based colors, Grafana merges its values
 /// and ignores its value mappings.
 #[test]
@@ -391,29 +389,4 @@ fn panels_fill_the_width_and_leave_no_gap() {
             assert_eq!(Vec::from_iter(widths.values().copied()), vec![24; lines as usize]);
         }
     }
-}
-
-#[test]
-#[ignore = "needs promtool"]
-fn queries_are_expanded_to_what_prometheus_understands() {
-    let queries = panels::queries();
-    assert!(queries.len() > 60, "only {} queries", queries.len());
-    for (panel, query) in &queries {
-        let expanded = panels::expanded(query, "demo");
-        assert!(!expanded.replace("\"$1\"", "").contains('$'), "{panel}: {expanded}");
-    }
-    // promtool can check rule files but not individual queries, so write each dashboard query as a
-    // rule and check them all together.
-    let mut rules = "groups:\n  - name: panels\n    rules:\n".to_owned();
-    for (index, (_, query)) in queries.iter().enumerate() {
-        let expression = panels::expanded(query, "demo").replace('\'', "''");
-        rules.push_str(&format!("      - {{record: 'panel:{index}', expr: '{expression}'}}\n"));
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("panels.yml");
-    fs::write(&file, rules).unwrap();
-    let Some((accepted, text)) = promtool(&["check", "rules", file.to_str().unwrap()]) else {
-        return;
-    };
-    assert!(accepted, "{text}");
 }

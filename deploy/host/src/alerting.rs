@@ -41,7 +41,7 @@ pub(crate) fn check_config(
         };
         // The operator may have reformatted the rules, so look only for their words.
         let has_inhibit_rules =
-            ["inhibit_rules", "Paxos", "rank"].iter().all(|word| text.contains(word));
+            ["inhibit_rules", "outage", "PaxosQuorumLost"].iter().all(|word| text.contains(word));
         let mut amtool = account.command("/bin/sh");
         Ok(match process::run(amtool.args(["-c", AMTOOL]).arg(path), "", CHECK_TIMEOUT)? {
             Output { status: 0, .. } => ConfigVerdict::Usable { has_inhibit_rules },

@@ -7,10 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use monitoring::monitor::alert_names;
 use monitoring::monitor::alertmanager::{INHIBIT_RULES, INHIBITOR_ALERT};
+use regex_lite::Regex;
 use serde_json::{Value, json};
 
-use super::{ALERTS, RECORDING, panels, promtool};
+use super::{ALERTS, panels, promtool, rules_named_in};
 
 /// The timeline of each case, in seconds. The fault starts at 0.
 const START: i32 = -120;
@@ -51,7 +53,7 @@ impl Second {
         let mut it = Second { now, ..Second::default() };
         for (name, value) in [
             ("up", 1),
-            (r#"paxos_node_info{cluster_name="demo"}"#, 1),
+            ("paxos_node_info", 1),
             ("paxos_voters", 3),
             ("paxos_is_voter", 1),
             ("paxos_configuration_number", 1),
@@ -142,7 +144,9 @@ type Fault = fn(&mut Second) -> &mut Second;
 const OUTAGES: &[(&str, &str, Fault)] = &[
     ("two nodes are off", "PaxosQuorumLost", Second::lose_quorum),
     ("all nodes are off", "PaxosQuorumLost", |s| s.lose_leader().power_off(NODES)),
-    ("all machines are off", "PaxosQuorumLost", |s| s.power_off(NODES).power_off(GATEWAYS)),
+    ("two nodes are off, and one is scraped later", "PaxosQuorumLost", |s| {
+        s.when(s.now >= 5, Second::lose_quorum).power_off(&["n2"]).stall(NODES)
+    }),
     ("two nodes fail while the monitor reboots", "PaxosQuorumLost", |s| {
         s.has_monitor_restarted = true;
         s.lose_quorum()
@@ -255,6 +259,9 @@ const DOUBLE_OUTAGES: &[(&str, [&str; 2], Fault)] = &[
     ("a partitioned node, then no quorum", ["PaxosClientErrors", "PaxosQuorumLost"], |s| {
         s.stall(&["n2"]).lose_quorum_later()
     }),
+    ("all machines are off", ["PaxosAllGatewaysDown", "PaxosQuorumLost"], |s| {
+        s.power_off(NODES).power_off(GATEWAYS)
+    }),
     // The first alert of each remaining pair is silenced during planned work.
     ("a dead gateway, and failing commands", ["PaxosGatewayDead", "PaxosClientErrors"], |s| {
         s.power_off(&["g1"]).set(GATEWAYS, HOST_UP, 1).stall(&["n3"])
@@ -296,10 +303,15 @@ fn input_series(fault: Fault, interval: i32) -> Vec<Value> {
                 "stale".to_owned()
             });
         }
-        let (job, kind) =
-            if NODES.contains(&target) { ("paxos", "node") } else { ("paxos-gateway", "gateway") };
+        let (job, kind) = match name {
+            HOST_UP => ("paxos-monitor", "gateway"),
+            _ if NODES.contains(&target) => ("paxos", "node"),
+            _ => ("paxos-gateway", "gateway"),
+        };
         let labels = format!(r#"cluster="demo",job="{job}",instance="{target}",{kind}="{target}""#);
         let (name, own_labels) = name.split_once('{').unwrap_or((name, "}"));
+        let names = format!(r#"cluster_name="demo",node_name="{target}"}}"#);
+        let own_labels = if name == "paxos_node_info" { &names } else { own_labels };
         let series = format!("{name}{{{labels},{own_labels}");
         input.push(json!({ "series": series, "values": values.join(" ") }));
     }
@@ -322,14 +334,18 @@ fn expect(case: &str, series: &str, alerts: &[&str], from: i32, to: i32) -> Valu
     })
 }
 
-/// Translates the inhibition rules to recording rules. Alertmanager's matchers are valid PromQL.
-fn notification_rules() -> String {
+/// Returns the source matchers, the target matchers and the equal labels of each inhibition rule.
+fn inhibitions() -> impl Iterator<Item = ((String, String), String)> {
     let lists = |key: &'static str| {
         let values = INHIBIT_RULES.lines().filter_map(move |line| line.split_once(key));
         values.map(|(_, list)| list.trim_end_matches(']').replace('\'', ""))
     };
-    let rules = lists("source_matchers: [").zip(lists("target_matchers: [")).zip(lists("equal: ["));
-    let inhibited = rules.map(|((source, target), equal)| {
+    lists("source_matchers: [").zip(lists("target_matchers: [")).zip(lists("equal: ["))
+}
+
+/// Translates the inhibition rules to recording rules. Alertmanager's matchers are valid PromQL.
+fn notification_rules() -> String {
+    let inhibited = inhibitions().map(|((source, target), equal)| {
         format!(
             r#"(alerts:known{{{target}}} and on ({equal}) ALERTS{{alertstate="firing",{source}}})"#
         )
@@ -347,20 +363,15 @@ fn notification_rules() -> String {
     )
 }
 
-/// Returns the rules of the critical alerts, and that of the alert which extends their inhibition.
-fn outage_rules() -> impl Iterator<Item = &'static str> {
-    let groups = ALERTS.split("\n  - name: ");
-    let rules = groups.flat_map(|group| group.split("- alert: ").skip(1));
-    rules.filter(|rule| rule.contains("severity: critical") || rule.starts_with(INHIBITOR_ALERT))
+/// Returns the critical alerts, and the alert that extends their inhibition.
+fn outage_alerts() -> impl Iterator<Item = &'static str> {
+    alert_names()
+        .filter(|name| *name == INHIBITOR_ALERT || rule_of(name).contains("severity: critical"))
 }
 
 /// Runs the cases with `interval` seconds between scrapes. Warning alerts are omitted to save time.
 fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
-    let mut rules = RECORDING.to_owned();
-    for rule in outage_rules() {
-        rules.push_str("\n      - alert: ");
-        rules.push_str(rule);
-    }
+    let mut rules = rules_named_in(&Vec::from_iter(outage_alerts()).join(" "));
     rules.push_str(&notification_rules());
     let every = format!("{interval}s");
     let tests = Vec::from_iter(cases.into_iter().map(|(fault, checks)| {
@@ -381,7 +392,7 @@ fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
 fn each_outage_sends_one_critical_alert_until_its_repair() {
     // The deadlines are for the simulated clock. A real Prometheus can take up to three intervals
     // longer: one each for the scrape, the recording rule and the alert rule.
-    for (interval, deadline) in [(5, 60), (30, 90)] {
+    for (interval, deadline) in [(5, 70), (30, 90)] {
         let cases = OUTAGES.iter().map(|&(case, alert, fault)| {
             let checks = vec![
                 expect(case, SENT, &[alert], START, deadline),
@@ -420,9 +431,54 @@ fn benign_events_fire_no_critical_alert() {
     }
 }
 
+/// Returns each pair of a cause and an alert that it inhibits.
+fn inhibited_pairs() -> Vec<(&'static str, &'static str)> {
+    let selected = |matchers: &str| {
+        let pattern = Regex::new(&format!("^{}$", matchers.split('"').nth(1).unwrap())).unwrap();
+        Vec::from_iter(alert_names().filter(|name| pattern.is_match(name)))
+    };
+    let mut pairs = Vec::new();
+    for ((source, target), _) in inhibitions() {
+        assert_eq!(selected(&target).len(), 1 + target.matches('|').count(), "{target}");
+        for cause in selected(&source) {
+            let has_label = rule_of(cause).contains(&format!("outage: {cause}}}"));
+            assert!(has_label || source.starts_with("alertname"), "{cause} has no label `outage`");
+            pairs.extend(selected(&target).into_iter().map(|symptom| (cause, symptom)));
+        }
+    }
+    pairs
+}
+
+fn rule_of(alert: &str) -> &'static str {
+    ALERTS.split("- alert: ").find(|rule| rule.lines().next() == Some(alert)).unwrap()
+}
+
+#[test]
+fn cause_fires_at_least_two_intervals_before_its_symptoms() {
+    let delay_seconds = |alert| {
+        let text = rule_of(alert).lines().find_map(|line| line.trim().strip_prefix("for: "));
+        let (number, unit) = text.unwrap_or("0s").split_at(text.map_or(1, |it| it.len() - 1));
+        number.parse::<u32>().unwrap() * if unit == "m" { 60 } else { 1 }
+    };
+    for (cause, symptom) in inhibited_pairs() {
+        // These need a quorum or a leader, so they never fire together with their cause.
+        if !["PaxosNoLeader", "PaxosReadOnly", "PaxosChosenStalled"].contains(&symptom) {
+            assert!(delay_seconds(cause) + 10 <= delay_seconds(symptom), "{cause}, {symptom}");
+        }
+    }
+}
+
+#[test]
+fn no_outage_inhibits_a_problem_of_a_disk_or_a_backup() {
+    for (cause, symptom) in inhibited_pairs() {
+        let words = ["Disk", "Inodes", "Backup", "Store", "DataFolder", "LastCopy", "Clock"];
+        assert!(!words.iter().any(|word| symptom.contains(word)), "{cause} inhibits {symptom}");
+    }
+}
+
 #[test]
 fn only_outage_alerts_are_critical() {
-    let critical = BTreeSet::from_iter(outage_rules().filter_map(|rule| rule.lines().next()));
+    let critical = BTreeSet::from_iter(outage_alerts());
     let tested = OUTAGES.iter().map(|(_, alert, _)| *alert);
     let tested = tested.chain(DOUBLE_OUTAGES.iter().flat_map(|(_, alerts, _)| *alerts));
     assert_eq!(critical, tested.chain([INHIBITOR_ALERT]).collect());
@@ -431,6 +487,7 @@ fn only_outage_alerts_are_critical() {
 #[test]
 #[ignore = "needs promtool"]
 fn overview_shows_the_impact() {
+    const N1_IS_DOWN: &str = r#"== 0 and label_replace(vector(1), "node_name", "n1", "", "")"#;
     let shows = |title: &str, condition: &str| {
         let (_, query) = panels::queries().into_iter().find(|it| it.0 == title).expect(title);
         json!({
@@ -452,7 +509,7 @@ fn overview_shows_the_impact() {
         (|s| s.power_off(NODES), vec![availability(12)]),
         (|s| s.partition(&["g1"]), vec![availability(17), shows("Gateways", "== 0")]),
         (|s| s.power_off(&["g1"]), vec![availability(22), shows("Gateways", "== -1")]),
-        (|s| s.hide(NODES), vec![shows("Nodes that are down", "== 0")]),
+        (|s| s.hide(NODES), vec![shows("Nodes that are down", N1_IS_DOWN)]),
         (unseen_failure, vec![shows("Leader", "== 0"), shows("Failure tolerance", "< 0")]),
     ];
     run(30, cases);

@@ -20,6 +20,22 @@ pub(crate) fn queries() -> Vec<(String, String)> {
     [OVERVIEW, DETAILS].into_iter().flat_map(of).flat_map(of_panel).collect()
 }
 
+/// Returns the name and the query of each annotation in both dashboards.
+pub(crate) fn annotations() -> Vec<(String, String)> {
+    let text = |value: &Value, key: &str| value[key].as_str().unwrap().to_owned();
+    let dashboards = [OVERVIEW, DETAILS].map(|it| serde_json::from_str::<Value>(it).unwrap());
+    let all = dashboards.iter().flat_map(|dashboard| list(&dashboard["annotations"], "list"));
+    all.map(|annotation| (text(&annotation, "name"), text(&annotation, "expr"))).collect()
+}
+
+/// Returns the query of a dashboard variable, and the label that it takes from the result.
+pub(crate) fn variable_query(variable: &Value) -> (&str, &str) {
+    let query = variable["query"]["query"].as_str().unwrap();
+    let query = query.strip_prefix("query_result(").and_then(|it| it.strip_suffix(')'));
+    let label = variable["regex"].as_str().and_then(|it| it.strip_suffix(r#"="([^"]+)"/"#));
+    (query.unwrap(), label.unwrap().trim_start_matches('/'))
+}
+
 pub(crate) fn list(value: &Value, key: &str) -> Vec<Value> {
     value[key].as_array().cloned().unwrap_or_default()
 }

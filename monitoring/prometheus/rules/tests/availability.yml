@@ -1,38 +1,37 @@
 # Alerts about the quorum, the leader, divergence, and nodes that are down. Each alert has a test in
 # which it fires, and one in which it stays silent.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 15s
 tests:
   - name: 'PaxosNodeDown fires only for the node that is not responding'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
     alert_rule_test:
       - alertname: PaxosNodeDown
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n3, host: h-n3, job: paxos}
+          - exp_labels: {severity: warning, cluster: demo, node: n3}
             exp_annotations:
               summary: 'demo: n3 is down'
-              description: 'n3 on h-n3 has not responded for 30 s. Clients of the other nodes see at most a short pause, as long as those nodes form a quorum. `paxosctl logs -n n3` shows the reason, and `paxosctl restart -n n3` restarts the node, even if it is frozen.'
+              description: 'n3 on h-n3 has not responded for a minute. Clients of the other nodes see at most a short pause, as long as those nodes form a quorum. `paxosctl logs -n n3` shows the reason, and `paxosctl restart -n n3` restarts the node, even if it is frozen.'
               command: 'paxosctl logs -n n3 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnodedown'
 
@@ -40,23 +39,23 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1 1 1 0 1 1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
     alert_rule_test:
       - alertname: PaxosNodeDown
         eval_time: 2m
@@ -66,23 +65,23 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
     alert_rule_test:
       - alertname: PaxosQuorumAtRisk
         eval_time: 3m
@@ -98,35 +97,35 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '5x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '5x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '5x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '5x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n4",host="h-n4"}', values: '5x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n4",host="h-n4"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n4",host="h-n4"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '5x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n5",host="h-n5"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n5",host="h-n5"}', values: '5x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n5",host="h-n5"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n5",host="h-n5"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n5",host="h-n5"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n5",host="h-n5"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n5",host="h-n5"}', values: '5x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n5",host="h-n5"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n5",host="h-n5"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n5",host="h-n5"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n5",host="h-n5"}', values: '10+10x60'}
     alert_rule_test:
       - alertname: PaxosQuorumAtRisk
         eval_time: 3m
@@ -136,11 +135,11 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
     alert_rule_test:
       - alertname: PaxosQuorumAtRisk
         eval_time: 3m
@@ -150,27 +149,27 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n4",host="h-n4"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosQuorumAtRisk
         eval_time: 3m
@@ -186,27 +185,27 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n4",host="h-n4"}', values: '5x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n4",host="h-n4"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '5x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n4",host="h-n4"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosQuorumAtRisk
         eval_time: 3m
@@ -216,28 +215,28 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
     alert_rule_test:
       - alertname: PaxosQuorumLost
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 2, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosQuorumLost, cluster: demo}
             exp_annotations:
               summary: 'demo: quorum lost'
               description: 'Reads and writes are failing because too many voters are not responding or keep crashing. No acknowledged write is lost.'
@@ -248,28 +247,28 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x9 0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x9 stale'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x9 stale'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x9 stale'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x9 0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x9 stale'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x9 stale'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x9 stale'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x9 0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x9 stale'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x9 stale'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x9 stale'}
     alert_rule_test:
       - alertname: PaxosQuorumLost
         eval_time: 14m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 2, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosQuorumLost, cluster: demo}
             exp_annotations:
               summary: 'demo: quorum lost'
               description: 'Reads and writes are failing because too many voters are not responding or keep crashing. No acknowledged write is lost.'
@@ -280,23 +279,23 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
     alert_rule_test:
       - alertname: PaxosQuorumLost
         eval_time: 2m
@@ -306,28 +305,28 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1 1 0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1 1 0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
     alert_rule_test:
       - alertname: PaxosNoLeader
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 3, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosNoLeader, cluster: demo}
             exp_annotations:
               summary: 'demo: no leader, although a quorum is up'
               description: 'Enough voters of demo are responding to Prometheus, but there has been no leader for 30 s. Reads and writes are failing with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other.'
@@ -338,23 +337,23 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0 0 0 1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0 0 0 1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1 1 0 0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1 1 0 0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
     alert_rule_test:
       - alertname: PaxosNoLeader
         eval_time: 2m
@@ -364,23 +363,23 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '_x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
     alert_rule_test:
       - alertname: PaxosNoLeader
         eval_time: 2m
@@ -390,29 +389,29 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_state_hash_mismatches_total{cluster="demo",node="n1",host="h-n1"}', values: '0x10 1x50'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_state_hash_mismatches_total{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x10 1x50'}
     alert_rule_test:
       - alertname: PaxosStateDivergence
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 1, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosStateDivergence, cluster: demo}
             exp_annotations:
               summary: 'demo: nodes have diverged'
               description: 'Two nodes of demo applied the same slots but have different data. Clients may read wrong values. Stop all writers first, and do not delete any data. See the runbook for the next steps.'
@@ -423,34 +422,34 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_state_hash_slot{cluster="demo",node="n1",host="h-n1"}', values: '4096x60'}
-      - {series: 'paxos_state_hash_low48{cluster="demo",node="n1",host="h-n1"}', values: '77x60'}
-      - {series: 'paxos_state_hash_slot{cluster="demo",node="n2",host="h-n2"}', values: '4096x60'}
-      - {series: 'paxos_state_hash_low48{cluster="demo",node="n2",host="h-n2"}', values: '77x60'}
-      - {series: 'paxos_state_hash_slot{cluster="demo",node="n3",host="h-n3"}', values: '4096x60'}
-      - {series: 'paxos_state_hash_low48{cluster="demo",node="n3",host="h-n3"}', values: '78x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_state_hash_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '4096x60'}
+      - {series: 'paxos_state_hash_low48{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '77x60'}
+      - {series: 'paxos_state_hash_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '4096x60'}
+      - {series: 'paxos_state_hash_low48{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '77x60'}
+      - {series: 'paxos_state_hash_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '4096x60'}
+      - {series: 'paxos_state_hash_low48{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '78x60'}
     alert_rule_test:
       - alertname: PaxosStateDivergence
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 1, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosStateDivergence, cluster: demo}
             exp_annotations:
               summary: 'demo: nodes have diverged'
               description: 'Two nodes of demo applied the same slots but have different data. Clients may read wrong values. Stop all writers first, and do not delete any data. See the runbook for the next steps.'
@@ -461,32 +460,32 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_state_hash_slot{cluster="demo",node="n1",host="h-n1"}', values: '4096x60'}
-      - {series: 'paxos_state_hash_low48{cluster="demo",node="n1",host="h-n1"}', values: '77x60'}
-      - {series: 'paxos_state_hash_mismatches_total{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_state_hash_slot{cluster="demo",node="n2",host="h-n2"}', values: '4096x60'}
-      - {series: 'paxos_state_hash_low48{cluster="demo",node="n2",host="h-n2"}', values: '77x60'}
-      - {series: 'paxos_state_hash_mismatches_total{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_state_hash_slot{cluster="demo",node="n3",host="h-n3"}', values: '2048x60'}
-      - {series: 'paxos_state_hash_low48{cluster="demo",node="n3",host="h-n3"}', values: '78x60'}
-      - {series: 'paxos_state_hash_mismatches_total{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_state_hash_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '4096x60'}
+      - {series: 'paxos_state_hash_low48{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '77x60'}
+      - {series: 'paxos_state_hash_mismatches_total{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_state_hash_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '4096x60'}
+      - {series: 'paxos_state_hash_low48{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '77x60'}
+      - {series: 'paxos_state_hash_mismatches_total{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_state_hash_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '2048x60'}
+      - {series: 'paxos_state_hash_low48{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '78x60'}
+      - {series: 'paxos_state_hash_mismatches_total{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosStateDivergence
         eval_time: 1m
@@ -496,28 +495,28 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
     alert_rule_test:
       - alertname: PaxosMetricsAbsent
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n3, host: h-n3, job: paxos}
+          - exp_labels: {severity: warning, cluster: demo, node: n3}
             exp_annotations:
               summary: 'demo: n3 is responding, but returns no Paxos metrics'
               description: 'No other alert can fire for this node, even if clients get errors. Either the Prometheus machine is missing from `scrape_from`, or another process is using the node''s HTTP port.'
@@ -528,23 +527,23 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '_x60'}
     alert_rule_test:
       - alertname: PaxosMetricsAbsent
         eval_time: 3m

@@ -1,15 +1,15 @@
 # Alerts about scheduled backups.
-rule_files: [../alerts.yml]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 1m
 tests:
   - name: 'PaxosBackupTooOld counts from the newest backup of any node, and ignores clusters without backups'
     interval: 1m
     input_series:
-      - {series: 'paxos_backup_interval_seconds{cluster="demo",node="n1"}', values: '600x40'}
-      - {series: 'paxos_backup_time_seconds{cluster="demo",node="n1"}', values: '0x40'}
-      - {series: 'paxos_backup_time_seconds{cluster="demo",node="n2"}', values: '0x9 600x30'}
-      - {series: 'paxos_backup_interval_seconds{cluster="off",node="n1"}', values: '0x40'}
-      - {series: 'paxos_backup_time_seconds{cluster="off",node="n1"}', values: '0x40'}
+      - {series: 'paxos_backup_interval_seconds{job="paxos",cluster="demo",node="n1"}', values: '600x40'}
+      - {series: 'paxos_backup_time_seconds{job="paxos",cluster="demo",node="n1"}', values: '0x40'}
+      - {series: 'paxos_backup_time_seconds{job="paxos",cluster="demo",node="n2"}', values: '0x9 600x30'}
+      - {series: 'paxos_backup_interval_seconds{job="paxos",cluster="off",node="n1"}', values: '0x40'}
+      - {series: 'paxos_backup_time_seconds{job="paxos",cluster="off",node="n1"}', values: '0x40'}
     alert_rule_test:
       - alertname: PaxosBackupTooOld
         eval_time: 34m
@@ -28,8 +28,8 @@ tests:
   - name: 'PaxosBackupTooOld fires if no backup has ever succeeded'
     interval: 1m
     input_series:
-      - {series: 'paxos_backup_interval_seconds{cluster="demo",node="n1"}', values: '600x9'}
-      - {series: 'paxos_backup_time_seconds{cluster="demo",node="n1"}', values: '-1800000000x9'}
+      - {series: 'paxos_backup_interval_seconds{job="paxos",cluster="demo",node="n1"}', values: '600x9'}
+      - {series: 'paxos_backup_time_seconds{job="paxos",cluster="demo",node="n1"}', values: '-1800000000x9'}
     alert_rule_test:
       - alertname: PaxosBackupTooOld
         eval_time: 4m
@@ -47,7 +47,7 @@ tests:
   - name: 'PaxosBackupFailed fires until the host succeeds'
     interval: 1m
     input_series:
-      - {series: 'paxos_backup_failed{cluster="demo",node="n1",kind="time_limit"}', values: '0 1 0'}
+      - {series: 'paxos_backup_failed{job="paxos",cluster="demo",node="n1",kind="time_limit"}', values: '0 1 0'}
     alert_rule_test:
       - alertname: PaxosBackupFailed
         eval_time: 2m

@@ -1,6 +1,5 @@
 # Alerts about gateways, and about nodes that deny access to Prometheus.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 30s
 tests:
   - name: 'one gateway dies, and another loses contact with the nodes; later the cluster loses its quorum'
@@ -17,7 +16,7 @@ tests:
       - alertname: PaxosGatewayDown
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, job: paxos-gateway, instance: 'a:7383'}
+          - exp_labels: {severity: warning, cluster: demo, instance: 'a:7383'}
             exp_annotations:
               summary: 'demo: the gateway at a:7383 is down'
               description: 'Applications on this machine cannot reach the cluster. `paxosctl status` shows the gateway''s state.'
@@ -29,7 +28,7 @@ tests:
       - alertname: PaxosGatewayReachesNoNode
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 6, cluster: demo, job: paxos-gateway, instance: 'b:7383'}
+          - exp_labels: {severity: critical, outage: PaxosGatewayReachesNoNode, cluster: demo, instance: 'b:7383'}
             exp_annotations:
               summary: 'demo: the gateway at b:7383 cannot reach any node'
               description: 'Its clients block and then lose their connections. If `paxosctl status` shows that the cluster is serving requests, check this machine''s network.'
@@ -39,7 +38,7 @@ tests:
       - alertname: PaxosGatewayReachesNoNode
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 6, cluster: demo, job: paxos-gateway, instance: 'b:7383'}
+          - exp_labels: {severity: critical, outage: PaxosGatewayReachesNoNode, cluster: demo, instance: 'b:7383'}
             exp_annotations:
               summary: 'demo: the gateway at b:7383 cannot reach any node'
               description: 'Its clients block and then lose their connections. If `paxosctl status` shows that the cluster is serving requests, check this machine''s network.'
@@ -50,7 +49,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x5'}
-      - {series: 'paxos_voters{cluster="demo",node="n1"}', values: '1 stale'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1"}', values: '1 stale'}
     alert_rule_test:
       - alertname: PaxosQuorumLost
         eval_time: 4m
@@ -60,12 +59,12 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos-gateway",cluster="demo",gateway="shop"}', values: '0x3'}
-      - {series: 'paxos_monitor_gateway_host_up{cluster="demo",gateway="shop"}', values: '1x3'}
+      - {series: 'paxos_monitor_gateway_host_up{job="paxos-monitor",cluster="demo",gateway="shop"}', values: '1x3'}
     alert_rule_test:
       - alertname: PaxosGatewayDead
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 7, scope: gateways, cluster: demo, job: paxos-gateway, gateway: shop}
+          - exp_labels: {severity: critical, outage: PaxosGatewayDead, cluster: demo, gateway: shop}
             exp_annotations:
               summary: 'demo: the gateway shop is stopped or frozen, but its machine is up'
               description: 'Applications on this machine cannot reach the cluster.'
@@ -85,7 +84,7 @@ tests:
       - alertname: PaxosGatewayRestarting
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 7, scope: gateways, cluster: demo, job: paxos-gateway, instance: 'a:7383'}
+          - exp_labels: {severity: critical, cluster: demo, instance: 'a:7383'}
             exp_annotations:
               summary: 'demo: the gateway a:7383 keeps crashing'
               description: 'It has restarted at least 3 times in 5 minutes. Each time, the applications on this machine lose their connections, and do not learn whether their last writes were executed.'
@@ -99,7 +98,7 @@ tests:
     interval: 30s
     input_series:
       - {series: 'up{job="paxos-gateway",cluster="demo",gateway="shop"}', values: '0'}
-      - {series: 'paxos_monitor_gateway_host_up{cluster="demo",gateway="shop"}', values: '1'}
+      - {series: 'paxos_monitor_gateway_host_up{job="paxos-monitor",cluster="demo",gateway="shop"}', values: '1'}
     alert_rule_test:
       - alertname: PaxosGatewayDead
         eval_time: 1m

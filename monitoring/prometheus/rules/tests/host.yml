@@ -1,35 +1,34 @@
 # Alerts about disks, memory, snapshots, clocks, versions and injected faults.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 1m
 tests:
   - name: 'PaxosDiskFullSoon fires when the disk will be full within four hours'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '20000000000-80000000x150'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '20000000000-80000000x150'}
     alert_rule_test:
       - alertname: PaxosDiskFullSoon
         eval_time: 2h
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: the disk on n1 will be full within 4 hours'
               description: 'This estimate is based on the last hour. Clients are not affected yet. Once the disk is full, writes that add data are rejected (OOM); reads and DEL still work. Free up space, but never delete files in the data directory.'
@@ -40,24 +39,24 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '20000000000-200000000x25'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '20000000000-200000000x25'}
     alert_rule_test:
       - alertname: PaxosDiskFullSoon
         eval_time: 20m
@@ -67,24 +66,24 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15 20000000000-100000000x15'}
     alert_rule_test:
       - alertname: PaxosDiskFullSoon
         eval_time: 2h
@@ -93,8 +92,8 @@ tests:
   - name: 'PaxosDiskFullSoon stays silent while only the history grows'
     interval: 1m
     input_series:
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '20000000000-80000000x150'}
-      - {series: 'paxos_history_bytes{cluster="demo",node="n1",host="h-n1"}', values: '0+80000000x150'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '20000000000-80000000x150'}
+      - {series: 'paxos_history_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0+80000000x150'}
     alert_rule_test:
       - alertname: PaxosDiskFullSoon
         eval_time: 2h
@@ -104,30 +103,30 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_snapshots_total{cluster="demo",node="n1",host="h-n1",kind="write",result="failed"}', values: '0+1x70'}
-      - {series: 'paxos_snapshots_total{cluster="demo",node="n1",host="h-n1",kind="write",result="ok"}', values: '7x70'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_snapshots_total{job="paxos",cluster="demo",node="n1",host="h-n1",kind="write",result="failed"}', values: '0+1x70'}
+      - {series: 'paxos_snapshots_total{job="paxos",cluster="demo",node="n1",host="h-n1",kind="write",result="ok"}', values: '7x70'}
     alert_rule_test:
       - alertname: PaxosSnapshotStale
         eval_time: 1h
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1, kind: write, result: failed}
+          - exp_labels: {severity: warning, cluster: demo, node: n1, kind: write, result: failed}
             exp_annotations:
               summary: 'demo: n1 cannot trim its journal'
               description: 'n1 is not writing snapshots, or they are failing. Clients are not affected, but the journal (write-ahead log) is filling the disk, and restarts take longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
@@ -138,33 +137,33 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_journal_bytes{cluster="demo",node="n1",host="h-n1"}', values: '3000000000x70'}
-      - {series: 'paxos_store_bytes{cluster="demo",node="n1",host="h-n1"}', values: '100000000x70'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_journal_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3000000000x70'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '100000000x70'}
       # The same journal is normal for a node with a large data set.
-      - {series: 'paxos_journal_bytes{cluster="demo",node="n2",host="h-n2"}', values: '3000000000x70'}
-      - {series: 'paxos_store_bytes{cluster="demo",node="n2",host="h-n2"}', values: '1500000000x70'}
+      - {series: 'paxos_journal_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3000000000x70'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1500000000x70'}
     alert_rule_test:
       - alertname: PaxosSnapshotStale
         eval_time: 1h
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: n1 cannot trim its journal'
               description: 'n1 is not writing snapshots, or they are failing. Clients are not affected, but the journal (write-ahead log) is filling the disk, and restarts take longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
@@ -175,26 +174,26 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_snapshots_total{cluster="demo",node="n1",host="h-n1",kind="write",result="failed"}', values: '0x50 1x20'}
-      - {series: 'paxos_snapshots_total{cluster="demo",node="n1",host="h-n1",kind="write",result="ok"}', values: '7x53 8x20'}
-      - {series: 'paxos_journal_bytes{cluster="demo",node="n1",host="h-n1"}', values: '500000000x70'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_snapshots_total{job="paxos",cluster="demo",node="n1",host="h-n1",kind="write",result="failed"}', values: '0x50 1x20'}
+      - {series: 'paxos_snapshots_total{job="paxos",cluster="demo",node="n1",host="h-n1",kind="write",result="ok"}', values: '7x53 8x20'}
+      - {series: 'paxos_journal_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '500000000x70'}
     alert_rule_test:
       - alertname: PaxosSnapshotStale
         eval_time: 1h
@@ -204,26 +203,26 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_node_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '0+60x60'}
-      - {series: 'paxos_node_time_seconds{cluster="demo",node="n2",host="h-n2"}', values: '0+60x60'}
-      - {series: 'paxos_node_time_seconds{cluster="demo",node="n3",host="h-n3"}', values: '2+60x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_node_time_seconds{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0+60x60'}
+      - {series: 'paxos_node_time_seconds{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0+60x60'}
+      - {series: 'paxos_node_time_seconds{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '2+60x60'}
     alert_rule_test:
       - alertname: PaxosClockSkew
         eval_time: 5m
@@ -239,25 +238,25 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_node_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '0+60x60'}
-      - {series: 'paxos_node_time_seconds{cluster="demo",node="n2",host="h-n2"}', values: '0.08+60x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_node_time_seconds{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0+60x60'}
+      - {series: 'paxos_node_time_seconds{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0.08+60x60'}
     alert_rule_test:
       - alertname: PaxosClockSkew
         eval_time: 5m
@@ -267,25 +266,25 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_build_info{cluster="demo",node="n1",host="h-n1",version="0.4.1",build="a"}', values: '1x70'}
-      - {series: 'paxos_build_info{cluster="demo",node="n2",host="h-n2",version="0.4.1",build="b"}', values: '1x70'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_build_info{job="paxos",cluster="demo",node="n1",host="h-n1",version="0.4.1",build="a"}', values: '1x70'}
+      - {series: 'paxos_build_info{job="paxos",cluster="demo",node="n2",host="h-n2",version="0.4.1",build="b"}', values: '1x70'}
     alert_rule_test:
       - alertname: PaxosVersionSkew
         eval_time: 1h
@@ -301,27 +300,27 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_build_info{cluster="demo",node="n1",host="h-n1",version="0.4.0",build="a"}', values: '1x15 stale'}
-      - {series: 'paxos_build_info{cluster="demo",node="n1",host="h-n1",version="0.4.1",build="b"}', values: '_x15 1x55'}
-      - {series: 'paxos_build_info{cluster="demo",node="n2",host="h-n2",version="0.4.1",build="b"}', values: '1x70'}
-      - {series: 'paxos_build_info{cluster="demo",node="n3",host="h-n3",version="0.4.1",build="b",arch="aarch64"}', values: '1x70'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_build_info{job="paxos",cluster="demo",node="n1",host="h-n1",version="0.4.0",build="a"}', values: '1x15 stale'}
+      - {series: 'paxos_build_info{job="paxos",cluster="demo",node="n1",host="h-n1",version="0.4.1",build="b"}', values: '_x15 1x55'}
+      - {series: 'paxos_build_info{job="paxos",cluster="demo",node="n2",host="h-n2",version="0.4.1",build="b"}', values: '1x70'}
+      - {series: 'paxos_build_info{job="paxos",cluster="demo",node="n3",host="h-n3",version="0.4.1",build="b",arch="aarch64"}', values: '1x70'}
     alert_rule_test:
       - alertname: PaxosVersionSkew
         eval_time: 1h
@@ -331,25 +330,25 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_chaos_active{cluster="demo",node="n1",host="h-n1",kind="disk"}', values: '1x60'}
-      - {series: 'paxos_chaos_active{cluster="demo",node="n1",host="h-n1",kind="clock"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_chaos_active{job="paxos",cluster="demo",node="n1",host="h-n1",kind="disk"}', values: '1x60'}
+      - {series: 'paxos_chaos_active{job="paxos",cluster="demo",node="n1",host="h-n1",kind="clock"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosChaosActive
         eval_time: 1m
@@ -365,24 +364,24 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_chaos_active{cluster="demo",node="n1",host="h-n1",kind="disk"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_chaos_active{job="paxos",cluster="demo",node="n1",host="h-n1",kind="disk"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosChaosActive
         eval_time: 1m
@@ -391,15 +390,15 @@ tests:
   - name: 'PaxosDiskNearlyFull fires when space is low, even if the disk fills slowly'
     interval: 1m
     input_series:
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '8000000000x60'}
-      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n1",host="h-n1"}', values: '100000000000x60'}
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n2",host="h-n2"}', values: '60000000000x60'}
-      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n2",host="h-n2"}', values: '100000000000x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '8000000000x60'}
+      - {series: 'paxos_data_disk_size_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '100000000000x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '60000000000x60'}
+      - {series: 'paxos_data_disk_size_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '100000000000x60'}
     alert_rule_test:
       - alertname: PaxosDiskNearlyFull
         eval_time: 20m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: only 8% of the disk on n1 is free'
               description: 'Clients are not affected yet. Writes that add data are rejected (OOM) once the disk is full on the leader or on too many followers. Free up space, but never delete files in the data directory.'
@@ -409,10 +408,10 @@ tests:
   - name: 'PaxosDiskNearlyFull stays silent while there is space, and if the size of the disk is unknown'
     interval: 1m
     input_series:
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '8000000000x60'}
-      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n2",host="h-n2"}', values: '60000000000x60'}
-      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n2",host="h-n2"}', values: '100000000000x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '8000000000x60'}
+      - {series: 'paxos_data_disk_size_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '60000000000x60'}
+      - {series: 'paxos_data_disk_size_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '100000000000x60'}
     alert_rule_test:
       - alertname: PaxosDiskNearlyFull
         eval_time: 20m
@@ -421,10 +420,10 @@ tests:
   - name: 'PaxosDiskNearlyFull stays silent if the disk is full for only a minute'
     interval: 1m
     input_series:
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1",host="h-n1"}', values: '20000000000x17 8000000000x2 20000000000x40'}
-      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n1",host="h-n1"}', values: '100000000000x60'}
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n2",host="h-n2"}', values: '60000000000x60'}
-      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n2",host="h-n2"}', values: '100000000000x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '20000000000x17 8000000000x2 20000000000x40'}
+      - {series: 'paxos_data_disk_size_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '100000000000x60'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '60000000000x60'}
+      - {series: 'paxos_data_disk_size_bytes{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '100000000000x60'}
     alert_rule_test:
       - alertname: PaxosDiskNearlyFull
         eval_time: 20m
@@ -433,13 +432,13 @@ tests:
   - name: 'PaxosStoreNearlyFull fires before the leader rejects writes'
     interval: 1m
     input_series:
-      - {series: 'paxos_store_bytes{cluster="demo",node="n1",host="h-n1"}', values: '3800000000x60'}
-      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n1",host="h-n1"}', values: '4000000000x60'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3800000000x60'}
+      - {series: 'paxos_store_limit_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '4000000000x60'}
     alert_rule_test:
       - alertname: PaxosStoreNearlyFull
         eval_time: 20m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: the data uses 95% of the memory limit on n1'
               description: 'Large writes may already be rejected. At 100%, the leader rejects writes that add data (OOM), even if n1 is a follower: the lowest limit among the connected nodes applies. Delete keys, or add memory and raise `store_bytes_max` on every node.'
@@ -449,8 +448,8 @@ tests:
   - name: 'PaxosStoreNearlyFull stays silent below 90%'
     interval: 1m
     input_series:
-      - {series: 'paxos_store_bytes{cluster="demo",node="n1",host="h-n1"}', values: '3500000000x60'}
-      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n1",host="h-n1"}', values: '4000000000x60'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3500000000x60'}
+      - {series: 'paxos_store_limit_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '4000000000x60'}
     alert_rule_test:
       - alertname: PaxosStoreNearlyFull
         eval_time: 20m
@@ -459,8 +458,8 @@ tests:
   - name: 'PaxosStoreNearlyFull stays silent if there is no limit'
     interval: 1m
     input_series:
-      - {series: 'paxos_store_bytes{cluster="demo",node="n1",host="h-n1"}', values: '3800000000x60'}
-      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3800000000x60'}
+      - {series: 'paxos_store_limit_bytes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosStoreNearlyFull
         eval_time: 20m
@@ -469,12 +468,12 @@ tests:
   - name: 'PaxosCertificateExpiresSoon fires 29 days before expiry'
     interval: 1m
     input_series:
-      - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '2505600x60'}
+      - {series: 'paxos_certificate_expiry_time_seconds{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '2505600x60'}
     alert_rule_test:
       - alertname: PaxosCertificateExpiresSoon
         eval_time: 20m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: the certificate of n1 expires within 30 days, or has expired'
               description: 'Once the certificate expires, clients cannot open new connections to n1. `paxosctl up` replaces it without a restart. If you provide your own certificate files, renew them first.'
@@ -484,8 +483,8 @@ tests:
   - name: 'PaxosCertificateExpiresSoon stays silent 31 days before expiry, and without TLS'
     interval: 1m
     input_series:
-      - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n1",host="h-n1"}', values: '2678400x60'}
-      - {series: 'paxos_certificate_expiry_time_seconds{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_certificate_expiry_time_seconds{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '2678400x60'}
+      - {series: 'paxos_certificate_expiry_time_seconds{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosCertificateExpiresSoon
         eval_time: 20m

@@ -1,32 +1,31 @@
 # Alerts about two leaders at the same time, and about frequent elections.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 15s
 tests:
   - name: 'PaxosTwoLeaders fires when two nodes are leader in the same round'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_ballot_round{cluster="demo",node="n1",host="h-n1"}', values: '7x60'}
-      - {series: 'paxos_ballot_round{cluster="demo",node="n2",host="h-n2"}', values: '7x60'}
-      - {series: 'paxos_ballot_round{cluster="demo",node="n3",host="h-n3"}', values: '7x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_ballot_round{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '7x60'}
+      - {series: 'paxos_ballot_round{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '7x60'}
+      - {series: 'paxos_ballot_round{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '7x60'}
     alert_rule_test:
       - alertname: PaxosTwoLeaders
         eval_time: 2m
@@ -42,26 +41,26 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_ballot_round{cluster="demo",node="n1",host="h-n1"}', values: '6x60'}
-      - {series: 'paxos_ballot_round{cluster="demo",node="n2",host="h-n2"}', values: '7x60'}
-      - {series: 'paxos_ballot_round{cluster="demo",node="n3",host="h-n3"}', values: '7x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_ballot_round{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '6x60'}
+      - {series: 'paxos_ballot_round{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '7x60'}
+      - {series: 'paxos_ballot_round{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '7x60'}
     alert_rule_test:
       - alertname: PaxosTwoLeaders
         eval_time: 2m
@@ -71,26 +70,26 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_failovers_total{cluster="demo",node="n1",host="h-n1"}', values: '0x10 1x10 2x10 3x10 4x20'}
-      - {series: 'paxos_failovers_total{cluster="demo",node="n2",host="h-n2"}', values: '0x10 1x10 0x10 1x10 0x20'}
-      - {series: 'paxos_failovers_total{cluster="demo",node="n3",host="h-n3"}', values: '0x10 0x10 1x10 0x10 1x20'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_failovers_total{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x10 1x10 2x10 3x10 4x20'}
+      - {series: 'paxos_failovers_total{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x10 1x10 0x10 1x10 0x20'}
+      - {series: 'paxos_failovers_total{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x10 0x10 1x10 0x10 1x20'}
     alert_rule_test:
       - alertname: PaxosFrequentLeaderChanges
         eval_time: 15m
@@ -106,29 +105,29 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_leader_changes_total{cluster="demo",node="n1",host="h-n1"}', values: '9x10 0x5 1x5 2x5 0x5 1x5 2x5 3x15'}
-      - {series: 'paxos_leader_changes_total{cluster="demo",node="n2",host="h-n2"}', values: '9x10 10x5 0x5 1x5 2x5 0x5 1x5 2x15'}
-      - {series: 'paxos_leader_changes_total{cluster="demo",node="n3",host="h-n3"}', values: '9x10 10x5 11x5 0x5 1x5 2x5 3x5 4x15'}
-      - {series: 'paxos_failovers_total{cluster="demo",node="n1",host="h-n1"}', values: '5x10 0x50'}
-      - {series: 'paxos_failovers_total{cluster="demo",node="n2",host="h-n2"}', values: '5x16 0x44'}
-      - {series: 'paxos_failovers_total{cluster="demo",node="n3",host="h-n3"}', values: '5x22 0x38'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_leader_changes_total{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '9x10 0x5 1x5 2x5 0x5 1x5 2x5 3x15'}
+      - {series: 'paxos_leader_changes_total{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '9x10 10x5 0x5 1x5 2x5 0x5 1x5 2x15'}
+      - {series: 'paxos_leader_changes_total{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '9x10 10x5 11x5 0x5 1x5 2x5 3x5 4x15'}
+      - {series: 'paxos_failovers_total{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '5x10 0x50'}
+      - {series: 'paxos_failovers_total{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '5x16 0x44'}
+      - {series: 'paxos_failovers_total{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '5x22 0x38'}
     alert_rule_test:
       - alertname: PaxosFrequentLeaderChanges
         eval_time: 15m
@@ -138,25 +137,25 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_preemptions_total{cluster="demo",node="n1",host="h-n1"}', values: '0+2x60'}
-      - {series: 'paxos_preemptions_total{cluster="demo",node="n3",host="h-n3"}', values: '0+2x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_preemptions_total{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0+2x60'}
+      - {series: 'paxos_preemptions_total{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0+2x60'}
     alert_rule_test:
       - alertname: PaxosPreemptionStorm
         eval_time: 5m
@@ -172,25 +171,25 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_preemptions_total{cluster="demo",node="n1",host="h-n1"}', values: '0x5 1x60'}
-      - {series: 'paxos_preemptions_total{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_preemptions_total{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x5 1x60'}
+      - {series: 'paxos_preemptions_total{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosPreemptionStorm
         eval_time: 5m

@@ -1,6 +1,5 @@
 # Tests the annotations of critical alerts. `tests/rules/outages.rs` tests when these alerts fire.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 30s
 tests:
   - name: 'PaxosMonitorBlind fires when nothing is scraped at all'
@@ -42,7 +41,7 @@ tests:
       - alertname: PaxosCertificateExpired
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 4, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosCertificateExpired, cluster: demo}
             exp_annotations:
               summary: 'demo: a node''s certificate has expired'
               description: 'Applications and gateways cannot open new connections to that node. `paxosctl up` replaces the certificate. If you provide your own certificate files, renew them first.'
@@ -59,7 +58,7 @@ tests:
       - alertname: PaxosAllGatewaysDown
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 6, scope: gateways, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosAllGatewaysDown, cluster: demo}
             exp_annotations:
               summary: 'demo: all 2 gateways are down'
               description: 'No application that uses a gateway can reach the cluster.'
@@ -75,7 +74,7 @@ tests:
       - alertname: PaxosRequestsKeepFailing
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 7, cluster: demo, limit: steps}
+          - exp_labels: {severity: critical, outage: PaxosRequestsKeepFailing, cluster: demo, limit: steps}
             exp_annotations:
               summary: 'demo: requests keep exceeding the `steps` limit'
               description: 'Applications get errors for these requests. A job queue whose script fails every time is stalled. The runbook lists the setting for each limit.'
@@ -91,7 +90,7 @@ tests:
       - alertname: PaxosClientsRefused
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 8, cluster: demo, job: paxos-gateway, instance: 'a:7383', gateway: app}
+          - exp_labels: {severity: critical, cluster: demo, instance: 'a:7383', gateway: app}
             exp_annotations:
               summary: 'demo: app keeps rejecting or disconnecting clients'
               description: 'Applications cannot connect, or are being disconnected. Usually there are too many clients, or they use too much memory.'
@@ -111,7 +110,7 @@ tests:
       - alertname: PaxosOutageInhibitor
         eval_time: 90s
         exp_alerts:
-          - exp_labels: {severity: info, rank: 2, cluster: demo}
+          - exp_labels: {severity: info, outage: PaxosQuorumLost, cluster: demo}
             exp_annotations:
               summary: 'demo: notifications for the symptoms of an outage are inhibited'
               description: 'This alert is only an input for the inhibition rules of Alertmanager. Do not send it to a receiver.'

@@ -1,18 +1,17 @@
 # Alerts about nodes that are responding but unhealthy. `paxosctl status` uses the same thresholds.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 30s
 tests:
   - name: 'PaxosNodeRestarting fires after three crashes, even while the node is down'
     interval: 30s
     input_series:
-      - {series: 'paxos_recent_restarts{cluster="demo",node="n2"}', values: '0 2 2 11 stale 0x5'}
+      - {series: 'paxos_recent_restarts{job="paxos",cluster="demo",node="n2"}', values: '0 2 2 11 stale 0x5'}
     alert_rule_test:
       - alertname: PaxosNodeRestarting
         eval_time: 1m
         exp_alerts: []
       - alertname: PaxosNodeRestarting
-        eval_time: 2m
+        eval_time: 2m30s
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
@@ -27,7 +26,7 @@ tests:
   - name: 'PaxosDataFolderLost fires immediately'
     interval: 30s
     input_series:
-      - {series: 'paxos_data_folder_lost{cluster="demo",node="n2"}', values: '0 0 1'}
+      - {series: 'paxos_data_folder_lost{job="paxos",cluster="demo",node="n2"}', values: '0 0 1'}
     alert_rule_test:
       - alertname: PaxosDataFolderLost
         eval_time: 30s
@@ -45,13 +44,13 @@ tests:
   - name: 'PaxosLeaderSlow fires for a busy leader, but not if all nodes wait for a CPU or the leader is idle'
     interval: 30s
     input_series:
-      - {series: 'paxos_is_leader{cluster="demo",node="n1"}', values: '1x14'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1"}', values: '1x14'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2"}', values: '1x14'}
-      - {series: 'paxos_loop_waiting_ratio{cluster="demo",node="n1"}', values: '0.8x14'}
-      - {series: 'paxos_loop_working_ratio{cluster="demo",node="n1"}', values: '0.2x9 0.002x4'}
-      - {series: 'paxos_loop_waiting_ratio{cluster="demo",node="n2"}', values: '0x4 0.08x4 0x4'}
-      - {series: 'paxos_loop_working_ratio{cluster="demo",node="n2"}', values: '0.03x14'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1"}', values: '1x14'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1"}', values: '1x14'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2"}', values: '1x14'}
+      - {series: 'paxos_loop_waiting_ratio{job="paxos",cluster="demo",node="n1"}', values: '0.8x14'}
+      - {series: 'paxos_loop_working_ratio{job="paxos",cluster="demo",node="n1"}', values: '0.2x9 0.002x4'}
+      - {series: 'paxos_loop_waiting_ratio{job="paxos",cluster="demo",node="n2"}', values: '0x4 0.08x4 0x4'}
+      - {series: 'paxos_loop_working_ratio{job="paxos",cluster="demo",node="n2"}', values: '0.03x14'}
     alert_rule_test:
       - alertname: PaxosLeaderSlow
         eval_time: 2m
@@ -72,10 +71,10 @@ tests:
   - name: 'PaxosInodesNearlyUsedUp ignores a file system without a fixed number of inodes'
     interval: 30s
     input_series:
-      - {series: 'paxos_data_disk_inodes{cluster="demo",node="n1"}', values: '1000x8'}
-      - {series: 'paxos_data_disk_free_inodes{cluster="demo",node="n1"}', values: '500x3 0x4'}
-      - {series: 'paxos_data_disk_inodes{cluster="demo",node="n2"}', values: '0x8'}
-      - {series: 'paxos_data_disk_free_inodes{cluster="demo",node="n2"}', values: '0x8'}
+      - {series: 'paxos_data_disk_inodes{job="paxos",cluster="demo",node="n1"}', values: '1000x8'}
+      - {series: 'paxos_data_disk_free_inodes{job="paxos",cluster="demo",node="n1"}', values: '500x3 0x4'}
+      - {series: 'paxos_data_disk_inodes{job="paxos",cluster="demo",node="n2"}', values: '0x8'}
+      - {series: 'paxos_data_disk_free_inodes{job="paxos",cluster="demo",node="n2"}', values: '0x8'}
     alert_rule_test:
       - alertname: PaxosInodesNearlyUsedUp
         eval_time: 90s
@@ -94,9 +93,9 @@ tests:
     interval: 30s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
-      - {series: 'paxos_read_only{cluster="demo",node="n1"}', values: '0 0 1x14'}
-      - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n1"}', values: '1000x16'}
-      - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1"}', values: '0x16'}
+      - {series: 'paxos_read_only{job="paxos",cluster="demo",node="n1"}', values: '0 0 1x14'}
+      - {series: 'paxos_data_disk_size_bytes{job="paxos",cluster="demo",node="n1"}', values: '1000x16'}
+      - {series: 'paxos_data_disk_free_bytes{job="paxos",cluster="demo",node="n1"}', values: '0x16'}
     alert_rule_test:
       - alertname: PaxosReadOnly
         eval_time: 30s
@@ -104,7 +103,7 @@ tests:
       - alertname: PaxosReadOnly
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 4, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosReadOnly, cluster: demo}
             exp_annotations:
               summary: 'demo: read-only: disks are full'
               description: 'Writes that add data are rejected (OOM); reads and DEL still work. `paxosctl status` lists the full disks. Delete unneeded keys, or other files on those disks.'
@@ -119,10 +118,10 @@ tests:
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
-      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n2"}', values: '1000000x16'}
-      - {series: 'paxos_store_bytes{cluster="demo",node="n2"}', values: '950000x2 2000000x13'}
-      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n1"}', values: '0x16'}
-      - {series: 'paxos_store_bytes{cluster="demo",node="n1"}', values: '2000000x16'}
+      - {series: 'paxos_store_limit_bytes{job="paxos",cluster="demo",node="n2"}', values: '1000000x16'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n2"}', values: '950000x2 2000000x13'}
+      - {series: 'paxos_store_limit_bytes{job="paxos",cluster="demo",node="n1"}', values: '0x16'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n1"}', values: '2000000x16'}
     alert_rule_test:
       - alertname: PaxosStoreFull
         eval_time: 1m
@@ -130,7 +129,7 @@ tests:
       - alertname: PaxosStoreFull
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 4, cluster: demo, node: n2}
+          - exp_labels: {severity: critical, outage: PaxosStoreFull, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: writes are rejected: n2 has reached its memory limit'
               description: 'Writes that add data are rejected (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
@@ -145,9 +144,9 @@ tests:
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
-      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n2"}', values: '20000000x16'}
-      - {series: 'paxos_store_bytes{cluster="demo",node="n2"}', values: '19800000x16'}
-      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n1",limit="data"}', values: '0x10 1+1x5'}
+      - {series: 'paxos_store_limit_bytes{job="paxos",cluster="demo",node="n2"}', values: '20000000x16'}
+      - {series: 'paxos_store_bytes{job="paxos",cluster="demo",node="n2"}', values: '19800000x16'}
+      - {series: 'paxos_limit_refusals_total{job="paxos",cluster="demo",node="n1",limit="data"}', values: '0x10 1+1x5'}
     alert_rule_test:
       - alertname: PaxosStoreFull
         eval_time: 5m
@@ -155,7 +154,7 @@ tests:
       - alertname: PaxosStoreFull
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 4, cluster: demo, node: n2}
+          - exp_labels: {severity: critical, outage: PaxosStoreFull, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: writes are rejected: n2 has reached its memory limit'
               description: 'Writes that add data are rejected (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
@@ -168,8 +167,8 @@ tests:
   - name: 'a single rejection due to a limit fires PaxosRequestsRefused for ten minutes'
     interval: 30s
     input_series:
-      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n2",limit="steps"}', values: '0x3 1x30'}
-      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n2",limit="size"}', values: '7x34'}
+      - {series: 'paxos_limit_refusals_total{job="paxos",cluster="demo",node="n2",limit="steps"}', values: '0x3 1x30'}
+      - {series: 'paxos_limit_refusals_total{job="paxos",cluster="demo",node="n2",limit="size"}', values: '7x34'}
     alert_rule_test:
       - alertname: PaxosRequestsRefused
         eval_time: 3m
@@ -187,8 +186,8 @@ tests:
   - name: 'PaxosDiskDamaged fires immediately, and keeps firing after the repair'
     interval: 1m
     input_series:
-      - {series: 'paxos_damaged_files{cluster="demo",node="n2"}', values: '0 0 1 0x5'}
-      - {series: 'paxos_repaired_files_total{cluster="demo",node="n2"}', values: '0 0 0 1x5'}
+      - {series: 'paxos_damaged_files{job="paxos",cluster="demo",node="n2"}', values: '0 0 1 0x5'}
+      - {series: 'paxos_repaired_files_total{job="paxos",cluster="demo",node="n2"}', values: '0 0 0 1x5'}
     alert_rule_test:
       - alertname: PaxosDiskDamaged
         eval_time: 1m
@@ -215,7 +214,7 @@ tests:
   - name: 'PaxosLastCopySaved fires immediately, and resolves when its cause is gone'
     interval: 1m
     input_series:
-      - {series: 'paxos_last_copy_saved{cluster="demo",node="n2"}', values: '0 0 1 1 0'}
+      - {series: 'paxos_last_copy_saved{job="paxos",cluster="demo",node="n2"}', values: '0 0 1 1 0'}
     alert_rule_test:
       - alertname: PaxosLastCopySaved
         eval_time: 1m
@@ -236,7 +235,7 @@ tests:
   - name: 'PaxosSnapshotInstallBlocked fires immediately, and resolves when its cause is gone'
     interval: 1m
     input_series:
-      - {series: 'paxos_snapshot_install_blocked{cluster="demo",node="n2"}', values: '0 0 1 1 0'}
+      - {series: 'paxos_snapshot_install_blocked{job="paxos",cluster="demo",node="n2"}', values: '0 0 1 1 0'}
     alert_rule_test:
       - alertname: PaxosSnapshotInstallBlocked
         eval_time: 1m
@@ -257,7 +256,7 @@ tests:
   - name: 'PaxosScrubOverdue fires after three days'
     interval: 1m
     input_series:
-      - {series: 'paxos_scrub_age_seconds{cluster="demo",node="n2"}', values: '259100+60x3'}
+      - {series: 'paxos_scrub_age_seconds{job="paxos",cluster="demo",node="n2"}', values: '259100+60x3'}
     alert_rule_test:
       - alertname: PaxosScrubOverdue
         eval_time: 1m

@@ -1,33 +1,32 @@
 # Alerts about followers and the replicated log.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 15s
 tests:
   - name: 'PaxosFollowerLagging fires for the follower whose lag the leader reports'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '5000x60'}
-      - {series: 'paxos_replication_lag_seconds{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '30x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '3x60'}
-      - {series: 'paxos_replication_lag_seconds{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0.01x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '5000x60'}
+      - {series: 'paxos_replication_lag_seconds{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '30x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '3x60'}
+      - {series: 'paxos_replication_lag_seconds{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0.01x60'}
     alert_rule_test:
       - alertname: PaxosFollowerLagging
         eval_time: 3m
@@ -43,25 +42,25 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '5000x60'}
-      - {series: 'paxos_replication_lag_seconds{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0.1x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '5000x60'}
+      - {series: 'paxos_replication_lag_seconds{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0.1x60'}
     alert_rule_test:
       - alertname: PaxosFollowerLagging
         eval_time: 3m
@@ -71,25 +70,25 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n1",host="h-n1",peer="n3"}', values: '5000x60'}
-      - {series: 'paxos_replication_lag_seconds{cluster="demo",node="n1",host="h-n1",peer="n3"}', values: '30x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n1",host="h-n1",peer="n3"}', values: '5000x60'}
+      - {series: 'paxos_replication_lag_seconds{job="paxos",cluster="demo",node="n1",host="h-n1",peer="n3"}', values: '30x60'}
     alert_rule_test:
       - alertname: PaxosFollowerLagging
         eval_time: 3m
@@ -99,25 +98,25 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '10+10x60'}
-      - {series: 'paxos_peer_acked_slot{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '500x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '10+10x60'}
+      - {series: 'paxos_peer_acked_slot{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '500x60'}
     alert_rule_test:
       - alertname: PaxosFollowerStuck
         eval_time: 6m
@@ -133,27 +132,27 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '_x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '5000-10x60'}
-      - {series: 'paxos_peer_acked_slot{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '500+40x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '10+10x60'}
-      - {series: 'paxos_peer_acked_slot{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '500x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '5000-10x60'}
+      - {series: 'paxos_peer_acked_slot{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '500+40x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '10+10x60'}
+      - {series: 'paxos_peer_acked_slot{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '500x60'}
     alert_rule_test:
       - alertname: PaxosFollowerStuck
         eval_time: 6m
@@ -163,29 +162,29 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '17x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_proposals_pending{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '17x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 5, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosChosenStalled, cluster: demo}
             exp_annotations:
               summary: 'demo: writes are pending, but no slots are being chosen'
               description: 'No slot has been chosen (committed) for 30 s. Writes block and then fail. Check the leader''s disk and its connections to the other nodes.'
@@ -197,13 +196,13 @@ tests:
     interval: 30s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
-      - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '17x10'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900x10'}
+      - {series: 'paxos_proposals_pending{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '17x10'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '900x10'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 5, cluster: demo}
+          - exp_labels: {severity: critical, outage: PaxosChosenStalled, cluster: demo}
             exp_annotations:
               summary: 'demo: writes are pending, but no slots are being chosen'
               description: 'No slot has been chosen (committed) for 30 s. Writes block and then fail. Check the leader''s disk and its connections to the other nodes.'
@@ -214,24 +213,24 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_proposals_pending{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
@@ -241,24 +240,24 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '17x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '900+100x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900+100x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '900+100x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_proposals_pending{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '17x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '900+100x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '900+100x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '900+100x60'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
@@ -268,29 +267,29 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_log_holes{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_log_holes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
     alert_rule_test:
       - alertname: PaxosLogHoles
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: n1 is missing 3 slots in the middle of its log'
               description: 'n1 cannot apply later slots until it receives the missing ones. Its clients block; other clients are not affected. `paxosctl logs -n n1` shows the reason.'
@@ -301,24 +300,24 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_log_holes{cluster="demo",node="n1",host="h-n1"}', values: '3 0 5 2 0 1 0 2 0 1 0 3 0 2 0 4 0 1 0'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_log_holes{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3 0 5 2 0 1 0 2 0 1 0 3 0 2 0 4 0 1 0'}
     alert_rule_test:
       - alertname: PaxosLogHoles
         eval_time: 4m
@@ -329,12 +328,12 @@ tests:
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '1x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '1x60'}
     alert_rule_test:
       - alertname: PaxosWritersSlowed
         eval_time: 5m
@@ -351,12 +350,12 @@ tests:
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x4 1 0x50'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x4 1 0x50'}
     alert_rule_test:
       - alertname: PaxosWritersSlowed
         eval_time: 5m
@@ -367,12 +366,12 @@ tests:
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosWritersSlowed
         eval_time: 5m
@@ -383,12 +382,12 @@ tests:
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
-      - {series: 'paxos_writers_slowed{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '1x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_replication_lag_slots{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '120000x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
+      - {series: 'paxos_writers_slowed{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '1x60'}
     alert_rule_test:
       - alertname: PaxosWritersSlowed
         eval_time: 5m
@@ -397,10 +396,10 @@ tests:
   - name: 'PaxosNodeFenced fires once for a node that two peers reject'
     interval: 1m
     input_series:
-      - {series: 'paxos_peer_older_copy{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
-      - {series: 'paxos_peer_older_copy{cluster="demo",node="n3",host="h-n3",peer="n1"}', values: '1x60'}
-      - {series: 'paxos_peer_older_copy{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x60'}
-      - {series: 'paxos_peer_refused{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
+      - {series: 'paxos_peer_older_copy{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
+      - {series: 'paxos_peer_older_copy{job="paxos",cluster="demo",node="n3",host="h-n3",peer="n1"}', values: '1x60'}
+      - {series: 'paxos_peer_older_copy{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x60'}
+      - {series: 'paxos_peer_refused{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
     alert_rule_test:
       - alertname: PaxosNodeFenced
         eval_time: 5m
@@ -418,7 +417,7 @@ tests:
   - name: 'PaxosNodeFenced stays silent after the rebuild'
     interval: 1m
     input_series:
-      - {series: 'paxos_peer_older_copy{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x3 0x50'}
+      - {series: 'paxos_peer_older_copy{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x3 0x50'}
     alert_rule_test:
       - alertname: PaxosNodeFenced
         eval_time: 5m
@@ -427,8 +426,8 @@ tests:
   - name: 'PaxosMemberRefused fires for a member whose disk is a copy'
     interval: 1m
     input_series:
-      - {series: 'paxos_peer_refused{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
-      - {series: 'paxos_peer_refused{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x60'}
+      - {series: 'paxos_peer_refused{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
+      - {series: 'paxos_peer_refused{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x60'}
     alert_rule_test:
       - alertname: PaxosMemberRefused
         eval_time: 5m
@@ -443,7 +442,7 @@ tests:
   - name: 'PaxosMemberRefused stays silent during a short restart'
     interval: 1m
     input_series:
-      - {series: 'paxos_peer_refused{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x4 1 0x50'}
+      - {series: 'paxos_peer_refused{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x4 1 0x50'}
     alert_rule_test:
       - alertname: PaxosMemberRefused
         eval_time: 5m

@@ -1,33 +1,32 @@
 # Alerts about latency and errors. Fast operations take less than 1.6 ms, slow ones 0.4 to 1.6 s.
-rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+# `tests/rules.rs` adds the rules that this file names.
 evaluation_interval: 15s
 tests:
   - name: 'PaxosSyncSlow fires when two fsyncs in a hundred are slow'
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="0.0016"}', values: '0+98x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="0.4096"}', values: '0+98x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="1.6384"}', values: '0+100x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="+Inf"}', values: '0+100x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="0.0016"}', values: '0+98x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="0.4096"}', values: '0+98x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="1.6384"}', values: '0+100x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="+Inf"}', values: '0+100x60'}
     alert_rule_test:
       - alertname: PaxosSyncSlow
         eval_time: 12m
@@ -43,27 +42,27 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="0.0016"}', values: '0+999x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="0.4096"}', values: '0+999x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="1.6384"}', values: '0+1000x60'}
-      - {series: 'paxos_journal_sync_duration_seconds_bucket{cluster="demo",node="n1",host="h-n1",le="+Inf"}', values: '0+1000x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="0.0016"}', values: '0+999x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="0.4096"}', values: '0+999x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="1.6384"}', values: '0+1000x60'}
+      - {series: 'paxos_journal_sync_duration_seconds_bucket{job="paxos",cluster="demo",node="n1",host="h-n1",le="+Inf"}', values: '0+1000x60'}
     alert_rule_test:
       - alertname: PaxosSyncSlow
         eval_time: 12m
@@ -73,27 +72,27 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="0.0016"}', values: '0+98x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="0.4096"}', values: '0+98x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="1.6384"}', values: '0+100x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="+Inf"}', values: '0+100x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="0.0016"}', values: '0+98x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="0.4096"}', values: '0+98x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="1.6384"}', values: '0+100x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="+Inf"}', values: '0+100x60'}
     alert_rule_test:
       - alertname: PaxosCommitSlow
         eval_time: 12m
@@ -109,27 +108,27 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="0.0016"}', values: '0+999x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="0.4096"}', values: '0+999x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="1.6384"}', values: '0+1000x60'}
-      - {series: 'paxos_commit_duration_seconds_bucket{cluster="demo",node="n2",host="h-n2",le="+Inf"}', values: '0+1000x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="0.0016"}', values: '0+999x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="0.4096"}', values: '0+999x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="1.6384"}', values: '0+1000x60'}
+      - {series: 'paxos_commit_duration_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",le="+Inf"}', values: '0+1000x60'}
     alert_rule_test:
       - alertname: PaxosCommitSlow
         eval_time: 12m
@@ -139,31 +138,31 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="0.0016"}', values: '0+98x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="0.4096"}', values: '0+98x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="1.6384"}', values: '0+100x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="+Inf"}', values: '0+100x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n1",le="0.0016"}', values: '0+100x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n1",le="0.4096"}', values: '0+100x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n1",le="1.6384"}', values: '0+100x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n1",le="+Inf"}', values: '0+100x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="0.0016"}', values: '0+98x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="0.4096"}', values: '0+98x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="1.6384"}', values: '0+100x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="+Inf"}', values: '0+100x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1",le="0.0016"}', values: '0+100x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1",le="0.4096"}', values: '0+100x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1",le="1.6384"}', values: '0+100x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n1",le="+Inf"}', values: '0+100x60'}
     alert_rule_test:
       - alertname: PaxosPeerSlow
         eval_time: 12m
@@ -179,27 +178,27 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="0.0016"}', values: '0+999x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="0.4096"}', values: '0+999x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="1.6384"}', values: '0+1000x60'}
-      - {series: 'paxos_peer_round_trip_seconds_bucket{cluster="demo",node="n2",host="h-n2",peer="n3",le="+Inf"}', values: '0+1000x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="0.0016"}', values: '0+999x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="0.4096"}', values: '0+999x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="1.6384"}', values: '0+1000x60'}
+      - {series: 'paxos_peer_round_trip_seconds_bucket{job="paxos",cluster="demo",node="n2",host="h-n2",peer="n3",le="+Inf"}', values: '0+1000x60'}
     alert_rule_test:
       - alertname: PaxosPeerSlow
         eval_time: 12m
@@ -209,30 +208,30 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="write",code="ok"}', values: '0+95x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="read",code="clusterdown"}', values: '0+5x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="write",code="ok"}', values: '0+95x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="read",code="clusterdown"}', values: '0+5x60'}
     alert_rule_test:
       - alertname: PaxosClientErrors
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: critical, rank: 9, cluster: demo, node: n2}
+          - exp_labels: {severity: critical, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: 5% of the commands on n2 are failing'
               description: 'Clients are getting errors because this node is partitioned, far behind or overloaded. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them.'
@@ -243,29 +242,29 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
-      - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
-      - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="write",code="ok"}', values: '0+100x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="write",code="moved"}', values: '0+500x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="write",code="wrongtype"}', values: '0+50x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="write",code="error"}', values: '0+50x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="write",code="clusterdown"}', values: '0x60'}
-      - {series: 'paxos_client_requests_total{cluster="demo",node="n2",host="h-n2",op="invalid",code="noauth"}', values: '0+50x60'}
+      - {series: 'paxos_voters{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
+      - {series: 'paxos_is_voter{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
+      - {series: 'paxos_configuration_number{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_is_leader{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
+      - {series: 'paxos_chosen_slot{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="write",code="ok"}', values: '0+100x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="write",code="moved"}', values: '0+500x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="write",code="wrongtype"}', values: '0+50x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="write",code="error"}', values: '0+50x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="write",code="clusterdown"}', values: '0x60'}
+      - {series: 'paxos_client_requests_total{job="paxos",cluster="demo",node="n2",host="h-n2",op="invalid",code="noauth"}', values: '0+50x60'}
     alert_rule_test:
       - alertname: PaxosClientErrors
         eval_time: 10m

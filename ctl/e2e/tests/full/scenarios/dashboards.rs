@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
-use serde_json::Value;
+use serde_json::{Value, json};
 use test_support::wait::blocking::{until, within};
 
 use super::monitor::{encoded, http_get, panels};
@@ -83,8 +83,8 @@ fn dashboards_work(binary: &str, scrape_seconds: u64) {
             }
         }
     }
-    let mark = &serde_json::from_str::<Value>(OVERVIEW).unwrap()["annotations"]["list"][0];
-    grafana.await_data(ours, mark, &mark["name"]);
+    let (name, query) = &panels::annotations()[0];
+    grafana.await_data(ours, &json!({ "expr": query }), &json!(name));
 }
 
 /// A Prometheus process, which is queried as Grafana would query it.
@@ -111,16 +111,18 @@ impl Grafana {
         serde_json::from_str::<Value>(&body).unwrap()["data"].take()
     }
 
-    /// Returns the values of a dashboard variable whose query is `label_values(SELECTOR, LABEL)`.
+    /// Returns the values of a dashboard variable.
     fn variable(&self, name: &str, cluster: &str) -> Vec<String> {
         let dashboard: Value = serde_json::from_str(DETAILS).unwrap();
         let variables = panels::list(&dashboard["templating"], "list");
         let variable = variables.iter().find(|it| it["name"] == name).unwrap();
-        let query = variable["query"]["query"].as_str().unwrap().replace("$cluster", cluster);
-        let arguments = query.strip_prefix("label_values(").unwrap().trim_end_matches(')');
-        let (selector, label) = arguments.rsplit_once(", ").unwrap();
-        let values = self.get(&format!("label/{label}/values?match[]={}", encoded(selector)));
-        serde_json::from_value(values).unwrap()
+        let (query, label) = panels::variable_query(variable);
+        let result =
+            self.get(&format!("query?query={}", encoded(&panels::expanded(query, cluster))));
+        let value = |series: &Value| series["metric"][label].as_str().unwrap().to_owned();
+        let mut values = Vec::from_iter(panels::list(&result, "result").iter().map(value));
+        values.sort();
+        values
     }
 
     /// Returns the series of a panel's or annotation's query.

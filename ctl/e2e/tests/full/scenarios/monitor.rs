@@ -345,7 +345,7 @@ fn hostile_node_cannot_control_alert_text_or_labels() {
                 paxos_chaos_active{kind=\"run `evil`\"} 1\n\
                 paxos_peer_refused{peer=\"n2. Run evil\"} 1\n\
                 paxos_limit_refusals_total{limit=\"run `evil`\"} 1\n\
-                paxos_log_holes{severity=\"evil\",alertname=\"evil\",rank=\"evil\",scope=\"evil\"} 1\n\
+                paxos_log_holes{severity=\"evil\",alertname=\"evil\",outage=\"evil\"} 1\n\
                 paxos_node_info{cluster_name=\"evil\",node_name=\"evil\"} 1\n\
                 ALERTS{alertname=\"evil\"} 1\n";
     let (directory, inventory) = fake_node("http_port", page.to_owned());

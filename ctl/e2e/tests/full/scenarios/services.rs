@@ -14,10 +14,11 @@ mod upgrades;
 use std::fs;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use redis::Commands;
 use serde_json::Value;
-use test_support::wait::blocking::until;
+use test_support::wait::blocking::{until, within};
 
 use self::system::{AS_NOBODY, System};
 use super::monitor::http_get;
@@ -67,7 +68,7 @@ fn whole_system_runs(system: &System) {
         .expect(0)
         .prints("No changes. ")
         .prints("No changes for near, far, monitor.");
-    system.await_status(&["scrapes 5 of 5 targets", "runs prometheus, grafana, alertmanager"]);
+    system.await_status(&["scrapes 5 of 5 targets", "runs prometheus, alertmanager, grafana"]);
     system.ctl("status -o wide").never_prints("is missing").never_prints("a different release");
     let grafana = system.open_tunnel("grafana");
     assert_eq!(http_get(&grafana.address, &grafana.path).0, 200);
@@ -152,13 +153,15 @@ fn failures_reach_alertmanager(system: &System) {
     for (name, label, value) in
         [("PaxosGatewayDown", "gateway", "far"), ("PaxosNodeDown", "node", "n2")]
     {
-        until(name, || {
+        // These warnings fire after a minute.
+        let fired = within(Duration::from_secs(300), || {
             let alerts: Vec<Value> =
                 serde_json::from_str(&http_get(&tunnel.address, "/api/v2/alerts").1).unwrap();
             alerts
-                .iter()
-                .any(|it| it["labels"]["alertname"] == name && it["labels"][label] == value)
+                .into_iter()
+                .find(|it| it["labels"]["alertname"] == name && it["labels"][label] == value)
         });
+        assert!(fired.is_some(), "{name} did not fire");
     }
 }
 

@@ -56,17 +56,17 @@ fn planned_stop_silences_only_its_own_alerts_until_the_next_start() {
     system.ctl("stop -n shop --silence 2h --yes").expect(0).prints("shop are silenced for 2h");
     system.ctl("status").prints("silenced: shop (1h59m left)");
     assert_eq!(
-        alerts.add("PaxosGatewayDead gateway=shop severity=critical rank=7 scope=gateways"),
+        alerts.add("PaxosGatewayDead gateway=shop severity=critical outage=PaxosGatewayDead"),
         "silenced"
     );
     assert_eq!(alerts.add("PaxosNodeDown node=n1 severity=warning"), "sent");
-    assert_eq!(alerts.add("PaxosClientErrors severity=critical rank=9"), "sent");
+    assert_eq!(alerts.add("PaxosClientErrors severity=critical"), "sent");
     until("the proxy gets the alert", || !inbox.at(HOOK).is_empty());
     assert_eq!(inbox.notifications(HOOK), ["firing critical PaxosClientErrors"]);
-    assert_eq!(alerts.add("PaxosNodeDown node=n1 severity=warning"), "inhibited");
+    assert_eq!(alerts.add("PaxosDiskNearlyFull node=n1 severity=warning"), "sent");
     assert_eq!(alerts.add("DiskIsFull severity=warning"), "sent");
 
-    let all_down = "PaxosAllGatewaysDown severity=critical rank=6 scope=gateways";
+    let all_down = "PaxosAllGatewaysDown severity=critical outage=PaxosAllGatewaysDown";
     assert_eq!(alerts.add(all_down), "sent");
     system.ctl("stop -n jobs --silence 1h --yes").expect(0);
     assert_eq!(alerts.add(all_down), "silenced");
@@ -82,20 +82,28 @@ fn planned_stop_silences_only_its_own_alerts_until_the_next_start() {
 
     system.ctl("stop -n n1 --silence 1h --yes").expect(0);
     assert_eq!(alerts.add("PaxosNodeDown node=n1 severity=warning"), "silenced");
-    assert_eq!(alerts.add("PaxosQuorumLost severity=critical rank=2"), "sent");
-    assert_eq!(alerts.add("PaxosClientErrors severity=critical rank=9"), "inhibited");
+    assert_eq!(alerts.add("PaxosQuorumLost severity=critical outage=PaxosQuorumLost"), "sent");
+    assert_eq!(alerts.add("PaxosClientErrors severity=critical"), "inhibited");
+    assert_eq!(alerts.add("PaxosNodeDown node=n2 severity=warning"), "inhibited");
+    assert_eq!(alerts.add("PaxosDiskNearlyFull node=n2 severity=warning"), "sent");
 
     // The silence outlives the monitor's own stop, and ends only when the nodes are back.
     system.ctl("stop --all --silence 1h --yes").expect(0).prints("the heartbeat stops");
     system.ctl("start -n monitor").expect(0);
-    assert_eq!(alerts.add("PaxosQuorumLost severity=critical rank=2"), "silenced");
-    assert_eq!(alerts.add("PaxosStateDivergence severity=critical rank=1"), "sent");
+    assert_eq!(alerts.add("PaxosQuorumLost severity=critical outage=PaxosQuorumLost"), "silenced");
+    assert_eq!(
+        alerts.add("PaxosStateDivergence severity=critical outage=PaxosStateDivergence"),
+        "sent"
+    );
     system.sh("n1", &format!("{} silence add -c quiet alertname=DiskIsFull", system.amtool()));
     system.ctl("start").expect(0);
     system
         .ctl("status")
         .prints("silenced: alertname=DiskIsFull (")
-        .never_prints("the whole cluster");
+        .never_prints("the whole cluster")
+        .never_prints("nobody will be paged");
+    system.sh("n1", &format!("{} silence add -c quiet 'alertname=~.+'", system.amtool()));
+    system.await_degraded(&["nobody will be paged", "would hide an outage"]);
 
     system.ctl("stop -n monitor --yes").expect(0);
     system.ctl("stop -n shop --silence 1h --yes").expect(0).prints("could not be silenced");
