@@ -22,13 +22,14 @@ impl Replica {
             }
         }
         self.process_unblocked();
+        // Start the round first, because a sole voter confirms it immediately.
+        self.start_read_round();
         while let Some(reads) = self.read_index.take_confirmed(&self.configuration) {
             for (requester, slot) in reads {
                 self.reply_to_read(requester, Some(slot));
             }
             self.start_read_round();
         }
-        self.start_read_round();
         self.serve_follower_reads();
         self.propose_configuration();
         if !self.output.records.is_empty() {
