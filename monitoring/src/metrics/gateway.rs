@@ -1,6 +1,12 @@
 //! The metrics of `paxosctl gateway`. Prometheus adds the labels `cluster` and `instance`.
 
-use super::{COMMIT_BUCKETS, Metric, counter, gauge, histogram};
+use super::{Metric, counter, gauge, histogram};
+
+/// From 250 µs to 33 s, which is longer than a client waits for a node by default.
+const DURATION_BUCKETS: &[f64] = &[
+    0.000_25, 0.000_5, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024,
+    2.048, 4.096, 8.192, 16.384, 32.768,
+];
 
 table! {
     INFO = gauge("paxos_gateway_info",
@@ -15,8 +21,8 @@ table! {
     MEMORY = gauge("paxos_gateway_memory_bytes", "Memory used for client commands and replies.");
     MEMORY_LIMIT = gauge("paxos_gateway_memory_limit_bytes", "The value of the --memory option.");
     COMMANDS = counter("paxos_gateway_commands_total", "Commands that received a reply.");
-    COMMAND_DURATION = histogram("paxos_gateway_command_duration_seconds", COMMIT_BUCKETS,
-        "Time from receiving a command until its reply, including any wait for a node. Commands that \
+    COMMAND_DURATION = histogram("paxos_gateway_command_duration_seconds", DURATION_BUCKETS,
+        "Time from receiving a command until its reply, or until its client is closed. Commands that \
          blocked, such as BLPOP on an empty list, are left out.");
     SHARED_COMMANDS = counter("paxos_gateway_shared_commands_total",
         "Commands that were sent on a shared upstream connection.");

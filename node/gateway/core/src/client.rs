@@ -497,6 +497,8 @@ impl Client {
         if let Some(reason) = reason.filter(|_| self.phase < Phase::Leaving) {
             shared.sockets.report(Event::ClientClosed(reason));
         }
+        // The commands that never get a reply are often the slowest ones.
+        shared.durations_us.extend(self.requests.ages_us(shared.now_us));
         *self = Client { phase: Phase::Closing, ..Client::new(self.socket, self.accepted_us) };
     }
 

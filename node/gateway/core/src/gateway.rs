@@ -149,7 +149,6 @@ impl Gateway {
     }
 
     pub fn accept(&mut self) -> Socket {
-        self.shared.nodes.wake(&mut self.shared.sockets);
         let socket = self.shared.sockets.add(Role::Client);
         self.clients.add(socket, self.shared.now_us);
         socket
@@ -195,6 +194,7 @@ impl Gateway {
         self.set_time(now_us);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |client, shared| {
+                shared.nodes.wake(&mut shared.sockets);
                 read(shared, socket, bytes, |shared, input| client.on_input(input, shared));
             }),
             Some(Role::Upstream { client }) => self.change(client, |client, shared| {
@@ -371,8 +371,9 @@ impl Gateway {
         self.clients.iter().map(|client| client.address_and_name(&self.shared))
     }
 
-    /// Returns the time from arrival to reply for the commands that were completed since the last
-    /// [`Gateway::tick`], including any wait for a node. Commands that blocked are left out.
+    /// Returns the time from arrival until the reply, or until the client was closed, for the
+    /// commands that have ended since the last [`Gateway::tick`] began. Commands that blocked are left
+    /// out.
     pub fn durations_us(&self) -> &[u64] {
         &self.shared.durations_us
     }

@@ -183,8 +183,9 @@ impl Nodes {
         self.had_client_at_tick = self.tick;
     }
 
-    /// Call this when a client connects. An idle gateway then checks the nodes immediately, so that
-    /// the client does not wait for the next heartbeat to reveal a failure.
+    /// Call this when a client sends something. An idle gateway then checks the nodes immediately, so
+    /// that the client does not wait for the next heartbeat to reveal a failure. A health check that
+    /// only connects does not count.
     pub(crate) fn wake(&mut self, sockets: &mut Sockets) {
         if self.is_idle() {
             for node in self.by_key.values_mut().filter(|node| node.is_known_to_serve()) {

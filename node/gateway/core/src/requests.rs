@@ -93,6 +93,11 @@ impl Requests {
         self.pending.push_front(Pending { command, received_us: None });
     }
 
+    /// Returns how long each command has waited, except for those that blocked.
+    pub(crate) fn ages_us(&self, now_us: u64) -> impl Iterator<Item = u64> {
+        self.pending.iter().filter_map(move |it| Some(now_us.saturating_sub(it.received_us?)))
+    }
+
     /// Call this when the oldest command starts to wait for data.
     pub(crate) fn note_blocked(&mut self) {
         for pending in &mut self.pending {

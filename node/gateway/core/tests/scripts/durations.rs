@@ -4,7 +4,7 @@ use gateway_core::TICK_US;
 use resp::CommandBuf;
 use resp::gateway::Frame::{Blocked, End, Executed, Reply};
 
-use crate::harness::Harness;
+use crate::harness::{HOLD_TICKS, Harness};
 
 #[test]
 fn duration_includes_a_reroute_and_the_wait_in_a_pipeline() {
@@ -37,4 +37,17 @@ fn blocked_command_and_those_behind_it_have_no_duration() {
     harness.expect("GET b", &[Reply(b"b")]);
     assert_eq!(harness.replies(client), "jobab");
     assert_eq!(harness.gateway.durations_us(), [0]);
+}
+
+#[test]
+fn command_that_never_gets_a_reply_counts_until_its_client_is_closed() {
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.nodes.clear();
+    harness.send(client, "GET a");
+    while !harness.is_closed(client) {
+        harness.run_ticks(1);
+    }
+    let &[duration_us] = harness.gateway.durations_us() else { panic!("one command has ended") };
+    assert!(duration_us >= HOLD_TICKS * TICK_US);
 }

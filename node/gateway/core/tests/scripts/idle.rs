@@ -12,6 +12,8 @@ fn heartbeats_in_ten_seconds(harness: &mut Harness) -> u64 {
 fn only_a_gateway_without_clients_slows_its_heartbeats() {
     let mut harness = Harness::new(&["n1"]);
     harness.run_ticks(100);
+    let health_check = harness.gateway.accept();
+    harness.end(health_check);
     assert_eq!(heartbeats_in_ten_seconds(&mut harness), 30);
     let client = harness.gateway.accept();
     harness.run_ticks(200);
