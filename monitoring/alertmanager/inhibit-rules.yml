@@ -59,3 +59,10 @@ inhibit_rules:
   - source_matchers: ['outage=~"Paxos(QuorumLost|NoLeader)"']
     target_matchers: ['alertname=~"Paxos(ReadOnly|ChosenStalled|RequestsKeepFailing)"']
     equal: [cluster]
+  # A gateway that stays down no longer restarts.
+  - source_matchers: ['outage="PaxosAllGatewaysDown"']
+    target_matchers: ['alertname="PaxosGatewayRestarting"']
+    equal: [cluster]
+  - source_matchers: ['outage="PaxosGatewayDead"']
+    target_matchers: ['alertname="PaxosGatewayRestarting"']
+    equal: [cluster, instance]

@@ -298,6 +298,10 @@ fn check_dashboard(text: &str) {
         }
         let is_recorded = |series: &&str| named(RECORDING, "record").contains(series);
         assert!(!series_names(&expression).iter().any(is_recorded), "{expression} needs rules");
+        // A shared Prometheus has thousands of other targets, some with the same `instance`.
+        let words = expression.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let up_count = words.filter(|word| *word == "up").count();
+        assert_eq!(up_count, expression.matches("up{job=").count(), "no job: {expression}");
         // Alerts exist only with our rules, which need the target label.
         let filter = if expression.contains("ALERTS") { "cluster" } else { "cluster_name" };
         assert!(expression.contains(&format!("{filter}=\"$cluster\"")), "no filter: {expression}");

@@ -461,8 +461,9 @@ fn cause_fires_at_least_two_intervals_before_its_symptoms() {
         number.parse::<u32>().unwrap() * if unit == "m" { 60 } else { 1 }
     };
     for (cause, symptom) in inhibited_pairs() {
-        // These need a quorum or a leader, so they never fire together with their cause.
-        if !["PaxosNoLeader", "PaxosReadOnly", "PaxosChosenStalled"].contains(&symptom) {
+        // The worse outage ends these instead of causing them.
+        let replaced = ["NoLeader", "ReadOnly", "ChosenStalled", "GatewayRestarting"];
+        if !replaced.iter().any(|name| symptom.ends_with(name)) {
             assert!(delay_seconds(cause) + 10 <= delay_seconds(symptom), "{cause}, {symptom}");
         }
     }

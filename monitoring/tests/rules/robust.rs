@@ -73,7 +73,7 @@ impl Term<'_> {
     /// Returns the selector, with `filter` as an additional matcher.
     fn selector(&self, filter: &str) -> String {
         let matchers = [&[filter][..], &self.matchers].concat().join(",");
-        format!("{}{{{}}}", self.name, matchers.trim_start_matches(','))
+        format!("{}{{{matchers}}}", self.name)
     }
 
     /// Returns the term's value for each copy that counts. `target` lists the labels that all copies
@@ -141,7 +141,8 @@ fn in_dashboard(term: &Term<'_>) -> String {
         let gateways = format!(
             r#"(last_over_time(paxos_gateway_info{{{CLUSTER_FILTER}}}[6h]) or up{{{GATEWAY_JOB},cluster="$cluster"}})"#
         );
-        let copies = term.copies("", "instance").replace("{}", "");
+        // A standalone gateway has no info metric, so the variable may not have its job.
+        let copies = term.copies(r#"job=~"$job|paxos-gateway""#, "instance");
         return term.merge("instance", &format!("{copies} and on (job, instance) {gateways}"));
     }
     let Term { range, offset, .. } = term;

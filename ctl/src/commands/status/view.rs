@@ -186,7 +186,7 @@ fn standalone_rows(gateways: &[StandaloneGateway], is_wide: bool) -> Vec<Vec<Cel
     let row = |((host, release), count): ((&str, &str), usize)| {
         let name = if count == 1 { "standalone".to_owned() } else { format!("{count} standalone") };
         let mut cells =
-            vec![name.into(), "gateway".into(), format!("{host:.47}").into(), "up".into()];
+            vec![name.into(), "gateway".into(), format!("{host:.47}").into(), "connected".into()];
         cells.resize(COLUMNS.len() - 1, "-".into());
         cells.push(short_version(release).into());
         cells.resize(COLUMNS.len() + WIDE_COLUMNS.len(), "-".into());

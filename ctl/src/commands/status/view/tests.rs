@@ -189,9 +189,9 @@ fn standalone_gateways_are_listed_with_their_release() {
         let rows = lines.iter().filter(|line| line.contains("standalone"));
         Vec::from_iter(rows.map(|row| Vec::from_iter(row.split_whitespace()).join(" ")))
     };
-    let old = "standalone gateway 10.0.1.1 up - - - 0.4";
-    let new = "standalone gateway 10.0.1.2 up - - - 0.5.0";
+    let old = "standalone gateway 10.0.1.1 connected - - - 0.4";
+    let new = "standalone gateway 10.0.1.2 connected - - - 0.5.0";
     assert_eq!(rows(2, RELEASE), [old, new]);
     assert_eq!(rows(2, "0.4.0+another"), [new], "the old one may be the inventory's");
-    assert_eq!(rows(41, RELEASE)[1], "40 standalone gateway - up - - - 0.5.0");
+    assert_eq!(rows(41, RELEASE)[1], "40 standalone gateway - connected - - - 0.5.0");
 }
