@@ -144,12 +144,16 @@ impl Replica {
         }
     }
 
-    /// True if this node's phase 1 is taking so long that peers who promised its ballot may soon
-    /// give up waiting and start their own election. This node's heartbeats then ask them to wait
-    /// longer. False if this candidate cannot reach a quorum, because it cannot win anyway.
-    fn is_long_candidacy(&self) -> bool {
+    /// True if this node's heartbeats ask its peers to wait for its phase 1. That is needed if:
+    /// - It takes so long that peers who promised its ballot may soon start their own election.
+    /// - This node continues as leader in a new configuration. A peer that lags does not know about
+    ///   the change, and would conclude that the leader has stepped down.
+    ///
+    /// False if this candidate cannot reach a quorum, because it cannot win anyway.
+    fn asks_peers_to_wait(&self) -> bool {
         let Proposer::Preparing(preparing) = &self.proposer else { return false };
-        self.since_us(preparing.started_us) >= self.settings.timing.phase1_us / 2
+        let is_long = self.since_us(preparing.started_us) >= self.settings.timing.phase1_us / 2;
+        (is_long || self.election.continues_leadership(preparing.ballot))
             && self.election.is_quorum_connected(self.now.mono_us, &self.configuration)
     }
 
@@ -187,7 +191,7 @@ impl Replica {
         };
         let working_leader = match leading {
             Some(_) => quorum_connected.then_some(self.settings.id),
-            None if self.is_long_candidacy() => Some(self.settings.id),
+            None if self.asks_peers_to_wait() => Some(self.settings.id),
             None => self.successor().or(self.election.working_leader(self.now.mono_us)),
         };
         let first_unchosen = self.learner.first_unchosen;
