@@ -126,7 +126,7 @@ fn add_in_one_pass(
 /// `PFCOUNT key [key …]`. Redis caches the count in the string; here the command is read-only.
 fn pfcount(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (view, has_one_key) = (view.open()?, args.len() == 1);
-    let mut union = Union::default();
+    let (mut union, mut histogram) = (None, None);
     for key in args {
         let Some(stored) = view.string(key)?.map(StoredHyperLogLog::parse).transpose()? else {
             continue;
@@ -136,10 +136,14 @@ fn pfcount(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
             return Ok(());
         }
         view.spend(PASS_STEPS)?;
-        union.add(stored)?;
+        match has_one_key {
+            true => histogram = Some(stored.histogram()?),
+            false => union.get_or_insert_with(Union::default).add(stored)?,
+        }
     }
     view.spend(PASS_STEPS)?;
-    reply.integer(union.registers.estimate());
+    let histogram = histogram.or_else(|| union.map(|it| it.registers.histogram()));
+    reply.integer(histogram.map_or(0, |it| it.estimate()));
     Ok(())
 }
 

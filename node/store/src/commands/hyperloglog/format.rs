@@ -8,7 +8,9 @@
 //! - *Sparse*: run-length encoded. `00nnnnnn` and `01nnnnnn nnnnnnnn` encode n + 1 zero registers.
 //!   `1rrrrrnn` encodes n + 1 registers with rank r + 1.
 
-use super::registers::{Observation, REGISTER_COUNT, Registers};
+use std::ops::Range;
+
+use super::registers::{Histogram, Observation, REGISTER_COUNT, Registers};
 use crate::state::{Outcome, Stop, error};
 
 const MAGIC: &[u8] = b"HYLL";
@@ -81,7 +83,11 @@ impl<'a> StoredHyperLogLog<'a> {
     /// Merges this HyperLogLog into `registers`, keeping the higher rank for each register.
     pub(super) fn merge_into(self, registers: &mut Registers) -> Outcome {
         if !self.is_dense() {
-            return merge_sparse(self.body, registers);
+            return visit_runs(self.body, |rank, indexes| {
+                if rank > 0 {
+                    indexes.for_each(|index| _ = registers.raise(index, rank));
+                }
+            });
         }
         for (group, bytes) in self.body.as_chunks().0.iter().enumerate() {
             for (position, rank) in unpack(*bytes).into_iter().enumerate() {
@@ -89,6 +95,15 @@ impl<'a> StoredHyperLogLog<'a> {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn histogram(self) -> Outcome<Histogram> {
+        if self.is_dense() {
+            return Ok(Histogram::of(self.body.as_chunks().0.iter().copied().map(unpack)));
+        }
+        let mut histogram = Histogram::EMPTY;
+        visit_runs(self.body, |rank, indexes| histogram.add(rank, indexes.len()))?;
+        Ok(histogram)
     }
 }
 
@@ -101,17 +116,13 @@ fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
     [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
 
-/// Merges a sparse body into `registers`. The body is corrupt unless its run lengths add up to
-/// exactly the number of registers.
-fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
+/// Calls `visit` with the rank and the registers of each run in a sparse body. The body is corrupt
+/// unless its run lengths add up to exactly the number of registers.
+fn visit_runs(mut body: &[u8], mut visit: impl FnMut(u8, Range<usize>)) -> Outcome {
     let mut start = 0;
     while start < REGISTER_COUNT {
         let (rank, length) = take_run(&mut body).ok_or_else(corruption_error)?;
-        if rank > 0 {
-            for index in start..REGISTER_COUNT.min(start + length) {
-                registers.raise(index, rank);
-            }
-        }
+        visit(rank, start..REGISTER_COUNT.min(start + length));
         start += length;
     }
     if start == REGISTER_COUNT && body.is_empty() { Ok(()) } else { Err(corruption_error()) }

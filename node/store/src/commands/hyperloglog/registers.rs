@@ -62,14 +62,38 @@ impl Registers {
         old < rank
     }
 
+    pub(super) fn histogram(&self) -> Histogram {
+        Histogram::of(self.0.as_chunks().0.iter().copied())
+    }
+}
+
+/// The number of registers with each rank. A rank has six bits.
+pub(super) struct Histogram([u32; 64]);
+
+impl Histogram {
+    pub(super) const EMPTY: Histogram = Histogram([0; 64]);
+
+    /// Counts groups of four ranks. Each position has its own counters, because neighbors often have
+    /// the same rank, and the processor cannot increment one counter twice in parallel.
+    pub(super) fn of(groups: impl Iterator<Item = [u8; 4]>) -> Histogram {
+        let mut parts = [Histogram::EMPTY; 4];
+        for ranks in groups {
+            for (part, rank) in parts.iter_mut().zip(ranks) {
+                part.add(rank, 1);
+            }
+        }
+        Histogram(std::array::from_fn(|rank| parts.iter().map(|part| part.0[rank]).sum()))
+    }
+
+    pub(super) fn add(&mut self, rank: u8, count: usize) {
+        self.0[usize::from(rank % 64)] += count as u32;
+    }
+
     /// Estimates the number of distinct elements. The formula is from Otmar Ertl, "New cardinality
     /// estimation algorithms for HyperLogLog sketches" (2017). Ranks above [`RANK_MAX`] occur only in
     /// forged strings, and are ignored.
     pub(super) fn estimate(&self) -> i64 {
-        let mut histogram = [0_u32; 256];
-        for &rank in &self.0 {
-            histogram[usize::from(rank)] += 1;
-        }
+        let Histogram(histogram) = self;
         let total = REGISTER_COUNT as f64;
         let share = |rank: usize| f64::from(histogram[rank]) / total;
         let mut denominator = total * tau(1.0 - share(RANK_MAX));
