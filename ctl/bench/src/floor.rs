@@ -1,4 +1,4 @@
-//! Measures fsync latency and loopback round-trip time, which are lower bounds on the latency of
+//! Measures fsync latency and round-trip time, which are lower bounds on the latency of
 //! any server. Both vary from hour to hour, so every benchmark run measures them.
 
 use std::fs::File;
@@ -10,24 +10,26 @@ use std::time::{Duration, Instant};
 
 use workload::latencies::Latencies;
 
+use crate::cloud::Route;
+
 /// The data written before each fsync. It is about the size of one command in the journal.
 const RECORD: [u8; 200] = [7; 200];
 const REQUEST_BYTES: usize = 100;
 const SYNCS: usize = 200;
-const ROUND_TRIPS: usize = 2_000;
+const ROUND_TRIPS: usize = 500;
 
-/// Median latencies of an fsync and of a loopback round trip.
+/// Median latencies of an fsync and of a round trip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Floor {
     pub sync: Duration,
     pub round_trip: Duration,
 }
 
-/// Measures fsync latency on the disk that holds `dir`, and the loopback round-trip time. Never
+/// Measures fsync latency on the disk that holds `dir`, and the round-trip time of `route`. Never
 /// overwrites a file, because `dir` may contain user data.
-pub fn measure(dir: &Path) -> io::Result<Floor> {
+pub fn measure(dir: &Path, route: Route) -> io::Result<Floor> {
     let file = dir.join(format!("floor-{}", std::process::id()));
-    Ok(Floor { sync: sync(&file)?, round_trip: round_trip()? })
+    Ok(Floor { sync: sync(&file)?, round_trip: round_trip(route)? })
 }
 
 /// Returns the median fsync latency. Like the journal, it writes small records to a preallocated
@@ -44,9 +46,9 @@ fn sync(path: &Path) -> io::Result<Duration> {
     median
 }
 
-fn round_trip() -> io::Result<Duration> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let mut client = TcpStream::connect(listener.local_addr()?)?;
+fn round_trip(route: Route) -> io::Result<Duration> {
+    let listener = TcpListener::bind((route.listen, 0))?;
+    let mut client = TcpStream::connect((route.connect, listener.local_addr()?.port()))?;
     let (mut server, _) = listener.accept()?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -86,7 +88,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = dir.path().join("floor");
         std::fs::write(&file, "user data").expect("write");
-        let floor = measure(dir.path()).expect("the disk and loopback are usable");
+        let floor = measure(dir.path(), Route::LOOPBACK).expect("the disk and loopback are usable");
         assert!(floor.sync > Duration::ZERO && floor.round_trip > Duration::ZERO, "{floor:?}");
         assert_eq!(std::fs::read_to_string(file).expect("the file still exists"), "user data");
         assert_eq!(std::fs::read_dir(dir.path()).expect("the directory still exists").count(), 1);

@@ -1,16 +1,15 @@
-//! Benchmark clients for `xtask`. The general Redis protocol load generator is in [`workload::speed`],
-//! because `paxosctl bench` uses it too.
+//! Benchmark clients and emulators for `xtask`.
 //!
-//! [`etcd`] uses etcd's gRPC protocol, which is faster than its JSON gateway. [`greedy`] measures
-//! how much one client can slow down the others. [`queues`] measures blocked clients and
-//! subscribers. [`relay`] adds network latency between nodes. [`commands`] measures individual
-//! commands on large collections. [`jobs`] replays the commands of job queue libraries.
+//! [`cases`] is the table of loads that `cargo xtask bench` measures, and [`generator`] sends them.
+//! [`cloud`] emulates network disks and zones. [`greedy`] measures how much one client can slow
+//! down the others. [`relay`] adds network latency between nodes, without root.
 
-pub mod commands;
-pub mod etcd;
+mod bullmq;
+pub mod cases;
+pub mod cloud;
 pub mod floor;
+pub mod generator;
 pub mod greedy;
 pub mod groups;
-pub mod jobs;
-pub mod queues;
 pub mod relay;
+mod template;

@@ -16,7 +16,7 @@ use crate::ui::Cell;
 
 /// Measure cluster throughput and latency.
 ///
-/// Runs the five workloads of `cargo xtask bench`, or a single workload that the options describe.
+/// Runs five standard workloads, or a single workload that the options describe.
 /// The load slows down other clients, so the command asks for confirmation; pass --yes in scripts.
 /// It writes only keys with the prefix `paxosctl-bench:`, and removes them afterwards, even after
 /// Ctrl-C.
@@ -103,7 +103,6 @@ impl Args {
             rate: rate.map(f64::from),
             keys,
             value_bytes,
-            ..Workload::MANY_CLIENTS
         };
         let Workload { clients, pipeline, reads_percent, .. } = workload;
         let rate_suffix =
@@ -137,7 +136,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if !context.has_selection() {
         target.nodes = vec![find_leader_address(&cluster, &all_addresses).await?];
     }
-    let server = Server { target, key_prefix: KEY_PREFIX, wait: None };
+    let server = Server { target, key_prefix: KEY_PREFIX };
     if args.clean {
         let count = remove_keys(&server, all_addresses, keys).await?;
         context.print(json!({ "removed": count }), format!("removed {} keys", group_digits(count)));

@@ -1,62 +1,66 @@
-//! `cargo xtask bench`: benchmarks several servers in sequence, using the same load generator for
-//! each.
-//!
-//! `tables.rs` and `curves.rs` define the measurements as a list of sessions, `session.rs` runs
-//! them, and `report.rs` renders the results.
+//! `cargo xtask bench`: sends the loads of `ctl/bench/src/cases.toml` to several servers in turn,
+//! and compares them.
 
-use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
-use ::bench::floor;
+use ::bench::cases::{self, Case};
+use ::bench::cloud::{self, Route};
+use ::bench::floor::{self, Floor};
 use serde_json::json;
 
 use ctl::cli::duration;
-use ctl::error::internal;
-use ctl::error::{Error, Kind, Result};
+use ctl::error::{Error, Kind, Result, file_error, internal};
 use ctl::files;
 use ctl::job::Context;
 use ctl::local::setup::NodeBinary;
 use ctl::ui::Cell;
 
-mod curves;
-mod gateway;
-mod large;
-mod plot;
 pub(crate) mod processes;
-mod queues;
-mod report;
-mod rows;
-mod scrub;
 mod servers;
 mod session;
 mod summary;
-mod tables;
+mod table;
 pub(crate) mod usage;
 
-use self::curves::CURVES;
-use self::report::Report;
-use self::session::{Results, Session};
+use self::servers::Server;
+use self::session::Results;
+use self::table::Row;
 use crate::workspace;
 
-/// Benchmark a Paxos cluster against etcd, Redis and Valkey on this machine, and write a report
-/// with plots.
+/// Benchmark a Paxos cluster against a durable Redis on this machine.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Duration of a standard measurement. The long run takes 60 times as long.
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2s")]
+    /// Run only the loads whose name contains this text. Separate alternatives with `|`. `main`
+    /// selects job queues and plain writes, and `width` every family of commands.
+    #[arg(long, value_name = "TEXT", default_value = "main")]
+    only: String,
+    /// Emulate network disks and zones, for all servers alike. Needs root.
+    #[arg(long)]
+    cloud: bool,
+    /// The time that an fsync takes in the cloud.
+    #[arg(long, value_name = "MS", default_value = "2", value_parser = milliseconds, requires = "cloud")]
+    fsync_ms: Duration,
+    /// The round-trip time between any two servers in the cloud, and from them to the clients and
+    /// their gateway.
+    #[arg(long, value_name = "MS", default_value = "0.6", value_parser = milliseconds, requires = "cloud")]
+    round_trip_ms: Duration,
+    /// Set when this command re-runs itself in a new network namespace.
+    #[arg(long, hide = true)]
+    in_namespace: bool,
+    /// Duration of one measurement.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1s")]
     duration: Duration,
-    /// Number of times each server is measured for the first table. Each round measures every
-    /// server once.
+    /// Number of rounds. Each round measures every server once.
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Run only measurements whose name contains this text. Separate alternatives with `|`. `main`
-    /// selects the main workloads.
-    #[arg(long, value_name = "TEXT", default_value = "")]
-    only: String,
-    /// Measure only the servers with these names, such as `paxos,redis-replicated` [default: all].
-    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    servers: Vec<String>,
+    /// The servers to measure.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', default_value = "gateway,redis")]
+    servers: Vec<Server>,
     /// Another `paxos-node` binary to compare against, such as the last release.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
@@ -67,7 +71,7 @@ pub struct Args {
     /// Settings for the Paxos nodes: a preset name or a TOML file.
     #[arg(long, value_name = "PRESET", default_value = "default")]
     config: String,
-    /// Directory for the report and the servers' data.
+    /// Directory for the servers' data.
     #[arg(long, value_name = "DIR", default_value = ".run/bench")]
     dir: PathBuf,
     /// First of the 100 ports that the servers use.
@@ -82,40 +86,54 @@ impl Args {
     fn bullmq_scripts(&self) -> PathBuf {
         self.installed.join("bullmq/bullmq/commands")
     }
+
+    fn route(&self) -> Route {
+        if self.cloud { Route::CLOUD } else { Route::LOOPBACK }
+    }
+}
+
+fn milliseconds(text: &str) -> std::result::Result<Duration, &'static str> {
+    let number = text.parse().ok().filter(|number| (0.0..=20.0).contains(number));
+    number.map(|ms: f64| Duration::from_secs_f64(ms / 1e3)).ok_or("expected a number from 0 to 20")
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let mut sessions = select_sessions(&args)?;
+    let mut cases = select_cases(&args.only)?;
+    if args.cloud && !rustix::process::geteuid().is_root() {
+        return Err(Error::usage("`--cloud` needs root, to create a network namespace"));
+    }
     if cfg!(debug_assertions) {
         prepare(&args, context)?;
     }
-    let needs_bullmq = sessions.iter().flat_map(|it| &it.steps).any(|it| it.name == tables::BULLMQ);
-    if needs_bullmq && !args.bullmq_scripts().exists() {
-        context
-            .ui
-            .warn("skipped BullMQ: its package is missing; run `ctl/xtask/scripts/servers bullmq`");
-        for session in &mut sessions {
-            session.steps.retain(|step| step.name != tables::BULLMQ);
-        }
-        sessions.retain(|session| !session.steps.is_empty());
+    if args.cloud {
+        enter_cloud(&args)?;
     }
-    let versions = servers::versions(sessions.iter().map(|it| it.server), &args, context)?;
-    sessions.retain(|session| versions.contains_key(session.server.name));
+    if cases.iter().any(Case::needs_bullmq) && !args.bullmq_scripts().exists() {
+        let hint = "run `ctl/xtask/scripts/servers bullmq`";
+        context.ui.warn(format!("skipped BullMQ: its package is missing; {hint}"));
+        cases.retain(|case| !case.needs_bullmq());
+    }
+    let (mut servers, mut versions) = (Vec::new(), BTreeMap::new());
+    let baseline = args.baseline.is_some().then_some(Server::Baseline);
+    for server in args.servers.iter().copied().chain(baseline) {
+        let Some(version) = server.version(&args)? else {
+            let binary = server.binary(&args)?;
+            context.ui.warn(format!("skipped {server}: {} is not installed", binary.display()));
+            continue;
+        };
+        if versions.insert(server.to_string(), version).is_none() {
+            servers.push(server);
+        }
+    }
     workload::speed::allow_many_connections();
     let action = format!("measure fsync latency in {} and round-trip time", args.dir.display());
     files::create_writable_dir(&args.dir)?;
-    let floor = floor::measure(&args.dir).map_err(internal(&action))?;
-    let started = SystemTime::now();
-    let results = session::run_all(sessions, &args, context).await?;
-    let report = Report {
-        args: &args,
-        started,
-        floor,
-        versions,
-        tables: tables::build_all(&results),
-        results,
-    };
-    show(&report, context)
+    let floor = floor::measure(&args.dir, args.route()).map_err(internal(&action))?;
+    let results = session::run_all(&cases, servers.clone(), &args, context).await?;
+    let rows = cases.iter().flat_map(|case| {
+        servers.iter().filter_map(|server| Row::of(case, *server, &results.samples))
+    });
+    show(&Vec::from_iter(rows), &results, floor, &versions, context)
 }
 
 /// Installs the other servers, builds the node as it is packaged, and re-runs this command in an
@@ -133,60 +151,54 @@ fn prepare(args: &Args, context: &Context) -> Result<()> {
     workspace::reexec_optimized(&["--binary".as_ref(), node.as_os_str()])
 }
 
-/// Returns the benchmark sessions selected by `--only` and `--servers`.
-fn select_sessions(args: &Args) -> Result<Vec<Session>> {
-    let mut sessions = tables::sessions(args.duration, args.rounds);
-    for curve in &CURVES {
-        sessions.extend(curve.sessions(args.duration));
+/// Re-runs this command in a new network namespace, and starts the emulation there.
+fn enter_cloud(args: &Args) -> Result<()> {
+    if args.in_namespace {
+        return cloud::start(args.fsync_ms, args.round_trip_ms)
+            .map_err(internal("emulate a cloud"));
     }
-    let servers = || sessions.iter().map(|session| session.server.name);
-    if let Some(unknown) = args.servers.iter().find(|name| servers().all(|it| it != *name)) {
-        return Err(Error::usage(format!("unknown server `{unknown}`"))
-            .hint(format!("the servers are {}", format_names(servers()))));
-    }
-    let names = format_names(sessions.iter().flat_map(|it| &it.steps).map(|step| step.name));
-    for session in &mut sessions {
-        session.steps.retain(|step| args.only.split('|').any(|text| step.name.contains(text)));
-    }
-    sessions.retain(|Session { server, steps }| {
-        let is_named = args.servers.is_empty() || args.servers.iter().any(|it| it == server.name);
-        let is_installed = args.baseline.is_some() || !server.is_baseline();
-        is_named && !steps.is_empty() && is_installed
-    });
-    if sessions.is_empty() {
-        return Err(Error::usage(format!(
-            "`--only {}` matches no measurement for these servers",
-            args.only
-        ))
-        .hint(format!("the measurements are {names}")));
-    }
-    Ok(sessions)
+    let own = std::env::current_exe().map_err(internal("find the current executable"))?;
+    let mut command = Command::new("unshare");
+    command.arg("--net").arg(own).args(std::env::args_os().skip(1)).arg("--in-namespace");
+    Err(file_error("run", Path::new("unshare"))(command.exec()))
 }
 
-fn format_names(names: impl Iterator<Item = &'static str>) -> String {
-    format!("`{}`", session::distinct(names).join("`, `"))
+fn select_cases(only: &str) -> Result<Vec<Case>> {
+    let (selected, others): (Vec<Case>, _) =
+        cases::all().into_iter().partition(|it| only.split('|').any(|text| it.name.contains(text)));
+    if !selected.is_empty() {
+        return Ok(selected);
+    }
+    let mut groups = Vec::from_iter(others.iter().filter_map(|case| case.name.split(':').next()));
+    groups.dedup();
+    Err(Error::usage(format!("`--only {only}` matches no load"))
+        .hint(format!("the groups of loads are `{}`", groups.join("`, `"))))
 }
 
-fn show(report: &Report<'_>, context: &Context) -> Result<()> {
-    let Report { floor, versions, tables, results, .. } = report;
-    let Results { loads, failures, .. } = results;
+fn show(
+    rows: &[Row<'_>],
+    Results { samples, failures }: &Results,
+    floor: Floor,
+    versions: &BTreeMap<String, String>,
+    context: &Context,
+) -> Result<()> {
     let [sync_us, round_trip_us] = [floor.sync, floor.round_trip].map(|it| it.as_micros() as u64);
-    let path = report.write()?;
-    let mut json = json!({
+    let json = json!({
         "versions": versions,
         "floor": { "sync_us": sync_us, "round_trip_us": round_trip_us },
-        "loads": loads,
-        "report": path,
+        "rows": rows,
+        "samples": samples,
     });
-    let mut text = String::new();
-    for table in tables {
-        json[table.key] = table.rows.iter().map(|row| row.json.clone()).collect();
-        let rows = table.rows.iter().map(|row| row.cells.iter().map(Cell::from).collect());
-        text += &format!("{}\n{}\n\n", context.ui.table(table.head, rows), table.legend.join("\n"));
-    }
-    files::write_atomically(&path.with_extension("json"), json.to_string())?;
-    text += &format!("{}\n", report.servers());
-    text += &format!("{}\nFull report with plots: {}", report.machine(), path.display());
+    let cells = rows.iter().map(|row| row.cells().iter().map(Cell::from).collect());
+    let versions = versions.iter().map(|(name, version)| format!("{name} {version}"));
+    let text = format!(
+        "{}\n{}\nServer versions: {}.\nServers and clients shared {} cores. An fsync took \
+         {sync_us} µs and a round trip {round_trip_us} µs (medians).",
+        context.ui.table(&table::HEAD, cells),
+        table::LEGEND,
+        Vec::from_iter(versions).join(", "),
+        std::thread::available_parallelism().map_or(1, usize::from),
+    );
     context.ui.finish_progress();
     context.print(json, text);
     if failures.is_empty() {

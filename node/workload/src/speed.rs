@@ -1,4 +1,5 @@
-//! Measures a server's throughput and latency, for `paxosctl bench` and `cargo xtask bench`.
+//! Measures a server's throughput and latency, for `paxosctl bench`. `cargo xtask bench` shares
+//! the connections and the [`Stopwatch`].
 //!
 //! In a *closed loop*, each client waits for its replies before sending new requests, which finds
 //! the maximum throughput. In an *open loop*, requests arrive at random times no matter how slow
@@ -14,8 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub use self::clients::{Server, Wait, ensure_success, exchange};
-pub use self::requests::SCRIPTS;
+pub use self::clients::{Server, ensure_success, exchange};
 pub use self::stopwatch::Stopwatch;
 use crate::latencies::Latencies;
 
@@ -28,27 +28,8 @@ pub struct Workload {
     pub value_bytes: usize,
     /// Each request chooses one of this many keys at random.
     pub keys: u32,
-    pub write: Write,
     /// The request rate per second for an open loop, or `None` for a closed loop.
     pub rate: Option<f64>,
-    /// Whether all clients use one connection, each with one request at a time.
-    pub shares_connection: bool,
-}
-
-/// The command that a workload uses for writes. Each collection stays at about 100 elements, so the
-/// total number of values matches that of the `SET` workload, however long a measurement runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Write {
-    Set,
-    Hset,
-    /// One request in 100 is an `LTRIM` instead.
-    Lpush,
-    Zadd,
-    /// `XADD` with `MAXLEN ~ 100`.
-    Xadd,
-    /// Alternates between two scripts, called with `EVALSHA`. One acquires a lock with `SET NX PX`.
-    /// The other compares the token and deletes the lock. Each call counts as a request.
-    Lock,
 }
 
 impl Workload {
@@ -58,16 +39,14 @@ impl Workload {
         reads_percent: 0,
         value_bytes: 100,
         keys: 100_000,
-        write: Write::Set,
         rate: None,
-        shares_connection: false,
     };
     pub const MANY_CLIENTS: Workload = Workload { clients: 64, ..Workload::ONE_CLIENT };
     /// With pipelining, throughput is limited by the cost of each command rather than by the
     /// network.
     pub const PIPELINED: Workload = Workload { pipeline: 16, ..Workload::MANY_CLIENTS };
 
-    /// The workloads shown in the documentation's tables.
+    /// The workloads that `paxosctl bench` runs by default.
     pub const STANDARD: [(&str, Workload); 5] = [
         ("1 client", Workload::ONE_CLIENT),
         ("64 clients", Workload::MANY_CLIENTS),
@@ -98,14 +77,8 @@ pub struct Measured {
     pub completed: u64,
     /// Replies per second during the measured phase.
     pub per_second: f64,
-    /// Number of replies in each full second of the measured phase.
-    pub each_second: Vec<u64>,
     /// Latencies of the requests scheduled during the measured phase.
     pub latencies: Latencies,
-    /// Open loop only: latencies of the completed round trips that contained only reads.
-    /// `write_latencies` covers round trips that contained a write.
-    pub read_latencies: Latencies,
-    pub write_latencies: Latencies,
 }
 
 /// The error explains why a measurement failed.

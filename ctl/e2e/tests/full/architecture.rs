@@ -51,7 +51,7 @@ const CRATES: [(&str, &str, &[&str]); 27] = [
             "redis-client",
         ],
     ),
-    ("ctl/bench", "bench", &["monitoring", "workload", "redis-client"]),
+    ("ctl/bench", "bench", &["workload", "redis-client"]),
     ("hosts/lab", "lab", &["hosts", "config"]),
     ("config/test-support", "test-support", &[]),
     ("deploy", "deploy", &["api", "hosts", "config", "certificate", "monitoring", "paxos-host"]),

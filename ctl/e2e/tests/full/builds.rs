@@ -31,7 +31,7 @@ fn tests_rebuild_no_dependency_of_cargo_build() {
 fn shipped_binaries_contain_no_test_support() {
     for package in packages("--edges=normal -p node -p ctl -p paxos-host") {
         let name = package.split(' ').next().expect("a package has a name");
-        let tools = ["bench", "e2e", "faulty_disk", "lab", "test-support", "xtask", "plotters"];
+        let tools = ["bench", "e2e", "faulty_disk", "lab", "test-support", "xtask"];
         assert!(!tools.contains(&name), "{package}");
     }
     // `make compile PROFILE=release` builds these packages together, so Cargo unifies their

@@ -1,8 +1,8 @@
-//! Starts the processes that run alongside the nodes: gateways, HAProxy and other servers.
+//! Starts the processes that run alongside the nodes: gateways and other servers.
 
 use std::fs::File;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets up a gateway the way `paxosctl up` does, and returns the command that runs it. Its HTTP
-/// port is the `listen` port minus one. The settings are hard-coded TOML so that a 0.2.0
+/// port is the `listen` port minus one. The settings are hard-coded TOML so that an older
 /// `--baseline` binary can also read them.
 pub(super) fn installed_gateway(
     node: &Path,
     listen: SocketAddr,
     socket: Option<&str>,
     leader: &str,
-    ca: Option<&str>,
+    ca: &str,
     dir: &Path,
 ) -> Result<Command> {
     let http = SocketAddr::new(listen.ip(), listen.port() - 1);
@@ -45,10 +45,7 @@ pub(super) fn installed_gateway(
     }
     let settings = dir.join("node.toml");
     files::write_atomically(&settings, text)?;
-    let mut access = format!("seeds = ['{leader}']\n");
-    if let Some(ca) = ca {
-        access += &format!("has_tls = true\nca = {}\n", json!(ca));
-    }
+    let access = format!("seeds = ['{leader}']\nhas_tls = true\nca = {}\n", json!(ca));
     files::write_atomically(&dir.join(config::ACCESS_FILE), access)?;
     let command = || {
         let mut command = Command::new(node);
@@ -69,25 +66,7 @@ pub(crate) fn paxosctl_gateway(paxosctl: &Path, listen: SocketAddr, leader: &str
     command
 }
 
-/// Returns the path of HAProxy. Debian installs it in a directory that is only in root's `PATH`.
-pub(super) fn haproxy() -> PathBuf {
-    let debian_path = PathBuf::from("/usr/sbin/haproxy");
-    if debian_path.exists() { debian_path } else { "haproxy".into() }
-}
-
-pub(super) fn haproxy_for(listen: SocketAddr, leader: &str, dir: &Path) -> Result<Command> {
-    let path = dir.join("haproxy.cfg");
-    let text = format!(
-        "global\n nbthread 1\n maxconn 400\nlisten paxos\n mode tcp\n bind {listen}\n server leader {leader}\n \
-         timeout connect 5s\n timeout client 1m\n timeout server 1m\n"
-    );
-    files::write_atomically(&path, text)?;
-    let mut command = Command::new(haproxy());
-    command.arg("-f").arg(path);
-    Ok(command)
-}
-
-/// Starts a gateway or HAProxy, and waits until it replies on `listen`.
+/// Starts a gateway, and waits until it replies on `listen`.
 pub(crate) async fn start_proxy(
     command: Command,
     listen: SocketAddr,

@@ -1,7 +1,5 @@
 //! Summary statistics over the rounds of a measurement.
 
-use super::session::Load;
-
 /// The median, minimum and maximum of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
 pub(super) struct Summary {
@@ -22,14 +20,6 @@ impl Summary {
         let median = f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
         Some(Summary { median, min, max })
     }
-}
-
-/// Summarizes the per-round throughput ratios of `server` to `rival`.
-pub(super) fn ratio(loads: &[Load], name: &str, server: &str, rival: &str) -> Option<Summary> {
-    let of = |server| loads.iter().filter(move |it| it.name == name && it.server == server);
-    let in_round =
-        |own: &Load| Some(own.per_second / of(rival).find(|it| it.x == own.x)?.per_second);
-    Summary::of(of(server).filter_map(in_round))
 }
 
 #[cfg(test)]

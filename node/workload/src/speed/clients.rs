@@ -1,20 +1,18 @@
 //! Clients for servers that speak the Redis protocol: our nodes, and Redis.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::BytesMut;
-use redis_client::resp::{self, Reply};
+use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
 
-use super::requests::Requests;
+use super::requests::{DIGITS, Requests};
 use super::{Length, Measured, Result, Stopwatch, Workload, block_on};
 
 /// [`Server::fill`] sends pipelines of about this many bytes.
 const FILL_BYTES: usize = 256 << 10;
-const WAIT_TIMEOUT_MS: &str = "20000";
 
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -24,62 +22,19 @@ pub struct Server {
     /// `SET` and `GET` keys consist of this prefix and twelve digits. The prefix must not contain
     /// `#`, which request templates use as a placeholder.
     pub key_prefix: &'static str,
-    /// For Redis: if set, a write counts as complete only once this `WAIT` or `WAITAOF` command
-    /// returns.
-    pub wait: Option<Wait>,
-}
-
-/// How a Redis client waits for a given number of replicas.
-#[derive(Clone, Copy, Debug)]
-pub enum Wait {
-    Received(u16),
-    /// `WAITAOF`: the master and the replicas have fsynced the write. Requires Redis 7.2.
-    Synced(u16),
-}
-
-impl Wait {
-    /// Returns the command and its arguments, without the timeout.
-    pub fn args(self) -> Vec<String> {
-        match self {
-            Wait::Received(replicas) => vec!["WAIT".into(), replicas.to_string()],
-            Wait::Synced(replicas) => vec!["WAITAOF".into(), "1".into(), replicas.to_string()],
-        }
-    }
-
-    fn is_met_by(self, reply: &Reply) -> bool {
-        match (self, reply) {
-            (Wait::Received(replicas), Reply::Integer(count)) => *count >= replicas.into(),
-            (Wait::Synced(replicas), Reply::Array(counts)) => {
-                matches!(counts[..], [Reply::Integer(1), Reply::Integer(count)] if count >= replicas.into())
-            }
-            _ => false,
-        }
-    }
 }
 
 impl Server {
     /// Runs a measurement. Blocks the calling thread, which must not belong to a Tokio runtime.
     pub fn measure(&self, workload: Workload, length: Length) -> Result<Measured> {
         block_on(async {
-            if workload.shares_connection {
-                let client = |connection, number, stopwatch| {
-                    run_shared(
-                        connection,
-                        Requests::new(workload, self.key_prefix, number),
-                        workload.clients,
-                        stopwatch,
-                    )
-                };
-                return Stopwatch::run(workload, length, vec![self.connect(0).await?], client)
-                    .await;
-            }
             let mut clients = Vec::new();
             for number in 0..workload.clients {
                 let requests = Requests::new(workload, self.key_prefix, number as u64);
                 clients.push((self.connect(number).await?, requests));
             }
             let client = |(connection, requests), _, stopwatch| {
-                run(connection, requests, workload.pipeline, self.wait, stopwatch)
+                run(connection, requests, workload.pipeline, stopwatch)
             };
             Stopwatch::run(workload, length, clients, client).await
         })
@@ -101,7 +56,7 @@ impl Server {
             {
                 let (mut out, batch) = (BytesMut::new(), (first..numbers.end).take(pipeline));
                 batch.clone().for_each(|number| requests.append_set(&mut out, number));
-                exchange(&mut connection, &mut out, batch.count(), self.wait).await?;
+                exchange(&mut connection, &out, batch.count()).await?;
             }
             Ok(())
         })
@@ -109,7 +64,7 @@ impl Server {
 
     /// Returns the name of key `number` in the `SET` and `GET` workloads.
     pub fn key(&self, number: u32) -> String {
-        format!("{}{number:012}", self.key_prefix)
+        format!("{}{number:0DIGITS$}", self.key_prefix)
     }
 
     /// Opens and authenticates the connection for client `number`.
@@ -146,72 +101,28 @@ async fn run(
     mut connection: Connection,
     mut requests: Requests,
     pipeline: usize,
-    wait: Option<Wait>,
     stopwatch: Rc<Stopwatch>,
 ) -> Result<()> {
     let mut out = BytesMut::new();
     while let Some(due) = stopwatch.next_due().await {
         out.clear();
-        let mut has_written = false;
         for _ in 0..pipeline {
-            has_written |= requests.append_next(&mut out);
+            requests.append_next(&mut out);
         }
-        exchange(&mut connection, &mut out, pipeline, if has_written { wait } else { None })
-            .await?;
+        exchange(&mut connection, &out, pipeline).await?;
         stopwatch.record_replies(due, pipeline);
-        stopwatch.record_by_kind(due, has_written);
     }
     Ok(())
 }
 
-/// Multiplexes `caller_count` callers over one connection. Each sends its next request as soon as
-/// it has its own reply.
-async fn run_shared(
-    mut connection: Connection,
-    mut requests: Requests,
-    caller_count: usize,
-    stopwatch: Rc<Stopwatch>,
-) -> Result<()> {
-    let (mut out, mut in_flight) = (BytesMut::new(), VecDeque::new());
-    loop {
-        while in_flight.len() < caller_count
-            && let Some(due) = stopwatch.next_due().await
-        {
-            out.clear();
-            requests.append_next(&mut out);
-            connection.send(&out).await?;
-            in_flight.push_back(due);
-        }
-        let Some(due) = in_flight.pop_front() else { return Ok(()) };
-        ensure_success(connection.receive().await?)?;
-        stopwatch.record_replies(due, 1);
-    }
-}
-
-/// Sends the `count` requests in `out`. Waits for their replies and, if `wait` is set, for
-/// replication. Returns the last reply, or the first error.
-pub async fn exchange(
-    connection: &mut Connection,
-    out: &mut BytesMut,
-    count: usize,
-    wait: Option<Wait>,
-) -> Result<Reply> {
-    if let Some(wait) = wait {
-        let mut args = wait.args();
-        args.push(WAIT_TIMEOUT_MS.into());
-        resp::encode(out, &args);
-    }
+/// Sends the `count` requests in `out` and waits for their replies. Returns the last reply, or the
+/// first error.
+pub async fn exchange(connection: &mut Connection, out: &[u8], count: usize) -> Result<Reply> {
     connection.send(out).await?;
     let mut outcome: Result<Reply> = Ok(Reply::Nil);
     for _ in 0..count {
         let reply = connection.receive().await?;
         outcome = outcome.and(check(&reply)).and(Ok(reply));
-    }
-    if let Some(wait) = wait {
-        let reply = connection.receive().await?;
-        if !wait.is_met_by(&reply) {
-            return Err(format!("a write did not reach the replicas in time: {reply:?}").into());
-        }
     }
     outcome
 }

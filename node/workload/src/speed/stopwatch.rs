@@ -38,6 +38,8 @@ pub struct Stopwatch {
     /// The request schedule of an open loop, or `None` in a closed loop. Idle clients queue on this
     /// lock.
     arrivals: Option<Mutex<Arrivals>>,
+    /// Number of replies during the measured phase.
+    reply_count: Cell<u64>,
     measured: RefCell<Measured>,
 }
 
@@ -71,6 +73,7 @@ impl Stopwatch {
             stop_at: Cell::new(count_from + length.duration),
             ends_early: length.ends_early,
             arrivals: arrivals.map(Mutex::new),
+            reply_count: Cell::new(0),
             measured: RefCell::default(),
         });
         let mut clients = JoinSet::new();
@@ -114,22 +117,7 @@ impl Stopwatch {
             measured.latencies.record(now - due, count);
         }
         if (self.count_from..=self.stop_at.get()).contains(&now) {
-            let second = (now - self.count_from).as_secs() as usize;
-            if measured.each_second.len() <= second {
-                measured.each_second.resize(second + 1, 0);
-            }
-            measured.each_second[second] += count;
-        }
-    }
-
-    /// Records the latency of a round trip that just completed, separately for reads and writes.
-    pub(super) fn record_by_kind(&self, due: Instant, has_written: bool) {
-        if self.arrivals.is_some() && due >= self.count_from {
-            let mut measured = self.measured.borrow_mut();
-            match has_written {
-                true => measured.write_latencies.record(due.elapsed(), 1),
-                false => measured.read_latencies.record(due.elapsed(), 1),
-            }
+            self.reply_count.set(self.reply_count.get() + count);
         }
     }
 
@@ -161,9 +149,8 @@ impl Stopwatch {
             }
         }
         let elapsed = end.saturating_duration_since(self.count_from);
-        let count: u64 = measured.each_second.iter().sum();
+        let count = self.reply_count.get();
         measured.per_second = if count == 0 { 0.0 } else { count as f64 / elapsed.as_secs_f64() };
-        measured.each_second.resize(elapsed.as_secs() as usize, 0);
         measured
     }
 }

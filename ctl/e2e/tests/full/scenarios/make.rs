@@ -90,9 +90,9 @@ fn bench_and_greedy_show_their_numbers() {
     let place = ["--dir", dir, "--base-port", &port, "--binary", node_binary().to_str().unwrap()];
     // A benchmark fails if the leader changes, so the cluster gets long timeouts.
     let short =
-        ["--duration=300ms", "--rounds=1", "--only=1 client", "--config", LONG_TIMEOUTS_PRESET];
+        ["--duration=300ms", "--rounds=1", "--only=1 writer", "--config", LONG_TIMEOUTS_PRESET];
     let made = documented_xtask("cargo xtask bench", &[&short[..], &place].concat());
-    made.expect(0).prints("1 client").prints("operations/s");
+    made.expect(0).prints("1 writer").prints("operations/s");
     std::fs::remove_dir_all(dir).unwrap();
     let short = ["--duration=500ms", "--only=no greedy clients"];
     let made = documented_xtask("cargo xtask greedy", &[&short[..], &place].concat()).expect(0);

@@ -1,5 +1,5 @@
-//! Measures how long it takes to go back, for `cargo xtask measures`. The numbers are printed, not
-//! checked.
+//! Measures the commands that read or write all data, for `cargo xtask measures`. The numbers are
+//! printed, not checked.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::{Cluster, position, send};
 use crate::lab_harness::{Releases, Site};
+use crate::migration::servers::{INSTALLED, Redis};
 use crate::show;
 
 const VALUE_BYTES: usize = 1_000;
@@ -111,5 +112,32 @@ fn history_of_ten_times_the_log() {
         measure(cluster, &format!("history of {total}00 MB"), || {
             assert_eq!(cluster.writes("--key 7").len(), total);
         });
+    }
+}
+
+#[test]
+#[ignore = "a measurement that needs the whole machine; `cargo xtask measures` runs it"]
+fn moving_all_data() {
+    for keys in [MILLION / 10, MILLION] {
+        let (Some(cluster), Some(redis)) = (cluster_with(0), Redis::start(INSTALLED, "")) else {
+            return;
+        };
+        let time = |line: &str| {
+            let start = Instant::now();
+            cluster.ctl(&format!("{line} --yes")).expect(0);
+            show(&format!("{} MB, {line}: {:.1?}", keys / 1_000, start.elapsed()));
+        };
+        redis.call(&format!("DEBUG POPULATE {keys} key {VALUE_BYTES}"));
+        time(&format!("import {}", redis.url));
+        redis.call("FLUSHALL");
+        time(&format!("export {}", redis.url));
+        drop(redis);
+        time("history --key key:7");
+        time("backup b");
+        cluster.ctl("stop --all --yes").expect(0);
+        time("start");
+        cluster.ctl("stop --all --yes").expect(0);
+        time("restore b --set-aside");
+        assert_eq!(cluster.site.key_count(&cluster.inventory, "n1"), keys);
     }
 }
