@@ -342,6 +342,7 @@ impl Consensus {
             own_bytes_max: self.own_bytes_max(),
             others_bytes_max: self.data_limit.peers_bytes_max,
             command_bytes_max: Some(self.command_bytes_max()),
+            others_listen: self.replica.peers_that_want_reports(now).next().is_some(),
             batch_bytes_max: self.batch_bytes_max(),
         }
     }

@@ -104,6 +104,8 @@ pub struct ConsensusStatus {
     pub others_bytes_max: Option<u64>,
     /// The lowest `command_bytes_max` among the members. `None` while the node is loading its data.
     pub command_bytes_max: Option<u64>,
+    /// Whether another node reports [`Report::has_listeners`].
+    pub others_listen: bool,
     /// A batch is full at this size. Larger writes are sent in parts of this size.
     pub batch_bytes_max: usize,
 }

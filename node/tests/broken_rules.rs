@@ -13,9 +13,9 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, blocks, chunks, cold_start, delivery, dry_runs, forwarding, full_disks, long_requests,
-    lossy_paths, neighbors, order, reroutes, resuming, sessions, settings, shared_blocks, stalls,
-    throttling, time, tracking, upstreams, users, waiting,
+    self, blocks, chunks, cold_start, delivery, dry_runs, early_pops, forwarding, full_disks,
+    long_requests, lossy_paths, neighbors, order, reroutes, resuming, sessions, settings,
+    shared_blocks, stalls, throttling, time, tracking, trials, upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -125,6 +125,11 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     KeysAreCheckedWhenBlocking:
         delivery::woken_reader_keeps_waiting_while_the_leader_is_not_responding,
     KeysAreCheckedAfterSnapshot: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
+    EarlyPopLeavesOtherNodesTheirTurn: early_pops::client_of_another_node_gets_its_turn,
+    EarlyPopFollowsOnlyPushes: early_pops::client_stays_blocked_if_the_key_gets_another_type,
+    EarlyPopNeedsList: early_pops::client_stays_blocked_if_the_key_gets_another_type,
+    LongReadEndsSharedUpstream: neighbors::long_read_does_not_delay_the_neighbor,
+    TrialEndsAtFirstEffect: trials::write_with_an_effect_enters_the_log,
     NewPopYieldsToOlderWaiters: waiting::pop_after_its_own_push_does_not_overtake_a_waiting_client,
     RemainingElementWakesNextWaiter:
         waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,

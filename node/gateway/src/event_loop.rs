@@ -29,6 +29,7 @@ use crate::options::{Options, Update};
 use crate::os;
 use crate::report::Report;
 use crate::resolver::Resolver;
+use crate::spare_upstreams::SpareUpstreams;
 
 const RELEASE: [&str; 3] = [
     env!("CARGO_PKG_VERSION_MAJOR"),
@@ -82,6 +83,7 @@ pub(crate) struct EventLoop {
     unresolved: FxHashMap<Socket, String>,
     resolver: Resolver,
     new_upstreams: NewUpstreams,
+    spare_upstreams: SpareUpstreams,
     tls: Option<Arc<rustls::ClientConfig>>,
     buffers: Buffers,
     /// Number of client entries, open or closed (everything except [`Peer::Node`]).
@@ -150,6 +152,7 @@ impl EventLoop {
             unresolved: FxHashMap::default(),
             resolver: Resolver::new(options.routes),
             new_upstreams: NewUpstreams::default(),
+            spare_upstreams: SpareUpstreams::default(),
             tls: options.tls,
             buffers: Buffers::default(),
             client_count: 0,
@@ -183,6 +186,7 @@ impl EventLoop {
                     ControlRequest::Update(Update { seeds, tls }) => {
                         self.gateway.set_seeds(seeds);
                         self.tls = tls;
+                        self.spare_upstreams.close_all();
                     }
                     ControlRequest::Accept => self.may_accept = true,
                     ControlRequest::Drain => self.close_listeners(),
@@ -269,6 +273,7 @@ impl EventLoop {
 
     fn tick(&mut self) {
         self.tick += 1;
+        self.spare_upstreams.close_old(self.tick);
         for (socket, address) in std::mem::take(&mut self.unresolved) {
             self.connect(socket, address);
         }
@@ -341,6 +346,9 @@ impl EventLoop {
             None => self.gateway.accept(),
         };
         let mut connection = Connection::new(stream);
+        if self.client_count + self.spare_upstreams.count() >= self.client_count_max {
+            self.spare_upstreams.close_all();
+        }
         if self.client_count >= self.client_count_max {
             let _ = connection.write(TOO_MANY_CLIENTS);
             self.report.client_rejected(self.client_count_max);
@@ -374,6 +382,7 @@ impl EventLoop {
             return Ok(());
         };
         if chosen != previous {
+            self.spare_upstreams.close_all();
             let uses_old_address = |entry: &Entry| matches!(&entry.peer, Peer::Node { address: peer_address } if peer_address == address);
             for upstream in self.sockets_where(uses_old_address) {
                 self.fail(
@@ -385,11 +394,17 @@ impl EventLoop {
         if os::reaches_listener(target, self.own_address) {
             return Err(io::Error::other(OwnAddress));
         }
+        let peer = Peer::Node { address: address.to_owned() };
+        if !self.gateway.is_heartbeat(socket)
+            && let Some(spare) = self.spare_upstreams.take(address, &mut self.buffers)
+        {
+            return self.add(socket, spare, peer);
+        }
         let mut connection = Connection::new(Stream::Tcp(os::connect(target)?));
         if let Some(config) = &self.tls {
             connection.encrypt(config, address)?;
         }
-        self.add(socket, connection, Peer::Node { address: address.to_owned() })
+        self.add(socket, connection, peer)
     }
 
     fn add(&mut self, socket: Socket, connection: Connection, peer: Peer) -> io::Result<()> {
@@ -464,6 +479,7 @@ impl EventLoop {
                 Output::Write(socket) => self.write(socket),
                 Output::Read(socket) => self.enqueue(socket),
                 Output::Close(socket) => self.close(socket),
+                Output::Release(socket) => self.release(socket),
                 Output::Event(event) => self.report.record_event(event),
             }
         }
@@ -491,6 +507,19 @@ impl EventLoop {
         entry.peer = Peer::Closed { at_tick: self.tick };
         entry.check_at_tick = self.tick + QUIET_TICKS;
         self.enqueue(socket);
+    }
+
+    fn release(&mut self, socket: Socket) {
+        if let Some(Entry { connection, peer: Peer::Node { address }, .. }) =
+            self.entries.remove(&socket)
+            && self
+                .poll
+                .registry()
+                .deregister(&mut SourceFd(&connection.stream().as_raw_fd()))
+                .is_ok()
+        {
+            self.spare_upstreams.add(address, connection, self.tick);
+        }
     }
 
     fn remove(&mut self, socket: Socket) {

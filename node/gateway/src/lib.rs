@@ -16,6 +16,7 @@ mod os;
 mod report;
 mod resolver;
 mod running;
+mod spare_upstreams;
 
 pub use endpoints::Endpoints;
 pub use listener::listen_at_path;

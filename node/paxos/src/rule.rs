@@ -107,5 +107,5 @@ rules::names! {
 
 /// True if any rule is broken on this thread. Much faster than [`broken_rules`].
 pub fn has_broken_rules() -> bool {
-    BROKEN.get() != 0
+    BROKEN.get() != [0; 2]
 }

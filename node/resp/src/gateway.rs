@@ -197,6 +197,10 @@ pub enum Request {
     },
     /// Sent once on the heartbeat connection. There is no reply. Requires [`Status::roster`].
     Introduce(Introduction),
+    /// Ends an idle upstream connection, but keeps its socket and TLS session for a few seconds. The
+    /// reply is [`Frame::End`], after which the node treats the socket as a new connection. It may
+    /// also just close it. Requires [`Status::roster`].
+    Release,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

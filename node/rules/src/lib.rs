@@ -89,20 +89,24 @@ macro_rules! names {
             pub const ALL: [Rule; [$(Rule::$rule),+].len()] = [$(Rule::$rule),+];
 
             pub(crate) fn is_broken(self) -> bool {
-                BROKEN.get() & 1 << self as u128 != 0
+                BROKEN.get()[self as usize / 128] & 1 << (self as usize % 128) != 0
             }
         }
 
         ::std::thread_local! {
             /// Bit n is set if rule n is broken.
-            static BROKEN: ::std::cell::Cell<u128> = const { ::std::cell::Cell::new(0) };
+            static BROKEN: ::std::cell::Cell<[u128; 2]> = const { ::std::cell::Cell::new([0; 2]) };
         }
 
-        const _: () = assert!(Rule::ALL.len() <= 128, "a crate can have at most 128 rules");
+        const _: () = assert!(Rule::ALL.len() <= 256, "a crate can have at most 256 rules");
 
         /// Breaks these rules on the calling thread, and restores all other rules.
         pub fn break_rules(rules: &[Rule]) {
-            BROKEN.set(rules.iter().fold(0, |broken, rule| broken | 1 << *rule as u128));
+            let mut broken = [0; 2];
+            for rule in rules {
+                broken[*rule as usize / 128] |= 1 << (*rule as usize % 128);
+            }
+            BROKEN.set(broken);
         }
 
         /// Returns the rules that are broken on this thread, so that another thread can break them

@@ -166,6 +166,7 @@ impl Data {
             current.chunk = Some(self.reply_cache.begin(chunk.head, &self.clients.table.memory));
         }
         let (id, mut run) = (current.id(), Run::new(current.origin, command));
+        let (effect_count, mut has_ended) = (self.store.effect_count(), false);
         while let Some(name) = run.next_name() {
             let _recorded = crash::Applying::begin(current.position, current.wall_ms, name);
             let log = self.call_log_for(id);
@@ -178,10 +179,14 @@ impl Data {
                 log: &log,
             };
             let applied = run.step(&mut self.store, output);
+            has_ended = matches!(applied, Applied::ChunkEnded);
             self.handle_applied(current, applied, log);
         }
         if is_chunk && let Some(client) = self.clients.table.get_mut(id.client_id) {
             client.next_chunk_seed = rule!(PostponedWriteKeepsItsSeed, run.postponed_seed());
+            let is_idle = has_ended && self.store.effect_count() == effect_count;
+            client.idle_chunk_count =
+                if is_idle { client.idle_chunk_count.saturating_add(1) } else { 0 };
         }
     }
 

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use config::Behaviour;
 use paxos::Now;
+use store::resp::Command;
 
 use self::long_writes::LongWrite;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
@@ -19,9 +20,9 @@ pub(super) const STEPS_MAX: usize = 2 * 1024;
 /// A batch with this many commands is sent without waiting for more. With larger batches, the nodes
 /// would work one after another instead of in parallel.
 const GATHERED_COMMANDS_MAX: usize = 64;
-/// A batch waits for more requests only if the previous batch completed within this time. Between
-/// distant nodes, waiting would add a second round trip to each write.
-const GATHER_US_MAX: u64 = 10_000;
+/// A batch waits for more requests only if batches can complete within this time. With network disks
+/// or distant nodes, waiting would add a second round to each write and save little CPU time.
+const GATHER_US_MAX: u64 = 1_000;
 /// Maximum memory that a new batch preallocates for its commands.
 const RESERVED_BYTES_MAX: usize = 128 << 10;
 /// A write with more bytes than this is *large*.
@@ -107,6 +108,9 @@ pub(super) struct Batches {
     abandon_count: u64,
     /// Latency of the last executed batch, from sending to execution.
     last_took_us: u64,
+    /// The shortest latency among recent batches: what the disks and the network take without any
+    /// queueing. It rises by a sixteenth with each batch that takes longer.
+    shortest_took_us: Option<u64>,
 }
 
 impl Batches {
@@ -120,6 +124,11 @@ impl Batches {
         self.commands.push_encoded(mode, encoded, may_grow);
         let bytes = self.commands.len_bytes() - bytes_before;
         self.open.large_bytes += if bytes > LARGE_BYTES { bytes } else { 0 };
+    }
+
+    /// Returns the command that was last added to the open batch.
+    pub(super) fn last_command(&self) -> Command<'_> {
+        self.commands.last_command()
     }
 
     /// Adds a request to the open batch. For a write or a transaction, add its command first.
@@ -176,7 +185,7 @@ impl Batches {
     /// batch is in flight.
     fn should_wait_for_more(&self) -> bool {
         let in_flight = self.sent.iter().map(Contents::command_count).sum::<usize>();
-        self.last_took_us < GATHER_US_MAX
+        self.shortest_took_us.is_none_or(|us| us < GATHER_US_MAX)
             && self.open.command_count() < GATHERED_COMMANDS_MAX.min(in_flight)
     }
 
@@ -241,6 +250,8 @@ impl Batches {
             self.sent.pop_front().expect("this node's batches are sent before they are executed");
         let took_us = now.mono_us.saturating_sub(sent.sent_us);
         self.last_took_us = took_us;
+        let raised_us = self.shortest_took_us.map_or(took_us, |us| us + us / 16 + 1);
+        self.shortest_took_us = Some(took_us.min(raised_us));
         if sent.large_bytes > 0 {
             let more_bytes = self.large_bytes_max + sent.large_bytes;
             self.large_bytes_max = match took_us < behaviour.resend_ms * 1_000 {

@@ -15,8 +15,11 @@
 //!    (`Fairness`).
 //! 6. A stream consumer may have to log an [announcement](Store::announcement) before it sleeps.
 //!    With `CLAIM`, it can also be woken by the passage of time (`alarms.rs`).
+//! 7. A push to a list that arrives at this node wakes sleepers as soon as it joins a batch
+//!    (`early_pops.rs`). Their pops follow it in the same batch, which saves them one round.
 
 mod alarms;
+mod early_pops;
 mod fairness;
 mod waiters;
 
@@ -31,6 +34,7 @@ use store::resp::{Command, Reply, ReplyWriter};
 use store::{KeyId, KeyList, Store};
 
 use self::alarms::Alarms;
+use self::early_pops::ExpectedPushes;
 use self::fairness::{Fairness, Origin};
 use self::waiters::Waiters;
 use super::clients::{
@@ -66,6 +70,7 @@ pub(super) struct Blocking {
     waiters: Waiters,
     /// Keys whose wait queues must be checked, each with the client whose write changed it.
     touched_keys: BTreeMap<KeyId, Option<ClientId>>,
+    expected_pushes: ExpectedPushes,
     alarms: Alarms,
     fairness: Fairness,
     /// When this node stops tracking fairness. `None` if no client has blocked recently.
@@ -171,7 +176,7 @@ impl Blocking {
         let log_ms = self.alarms.log_ms(now_us);
         let is_announcement = || BlockingCall::timeout_ms(call.spec, call.command).is_none();
         match (store.would_wait(waiter.call(), log_ms), waiter.is_in_queues()) {
-            (true, true) if is_announcement() => Attempt::Execute,
+            (true, true) if waiter.follows_push || is_announcement() => Attempt::Execute,
             (true, true) => Attempt::Sleep,
             (true, false) => Attempt::CheckKeys,
             (false, _) if waiter.command.spec.is_read() => Attempt::CheckKeys,
@@ -276,6 +281,23 @@ impl Blocking {
         clients.set_blocked(id, true);
     }
 
+    /// Call this when a write from `client` has joined the open batch.
+    pub(super) fn expect_pushes(
+        &mut self,
+        store: &Store,
+        client: ClientId,
+        (db, command): (u8, Command<'_>),
+    ) {
+        if self.waiters.sleeping_count() == 0 {
+            return;
+        }
+        store.forecast(db, command, |list, forecast| {
+            if self.waiters.has_queue_for(list) {
+                self.expected_pushes.add(list, client, forecast);
+            }
+        });
+    }
+
     /// Records the keys that a command changed. `client` is its sender, if connected to this node.
     pub(super) fn touch_queues(&mut self, changed: &KeyList, client: Option<ClientId>) {
         // If the writer is itself a woken `BLMOVE`, attribute the change to the client whose push
@@ -374,6 +396,23 @@ impl Blocking {
             && deadline_us <= clients.table.now_us
         {
             self.unblock(clients, id, &Reply::NullArray);
+        }
+        has_woken | self.wake_for_expected_pushes(clients, store)
+    }
+
+    /// Wakes one sleeper for each element that the writes in the open batch are expected to push.
+    /// Returns false if there is none.
+    fn wake_for_expected_pushes(&mut self, clients: &mut Clients, store: Option<&Store>) -> bool {
+        let mut has_woken = false;
+        for (list, pushers) in self.expected_pushes.take() {
+            let Some(store) = store else { break };
+            let sleepers = self.waiters.oldest_sleepers(list, pushers.len(), store);
+            for (id, pusher) in sleepers.into_iter().zip(pushers) {
+                if self.wake(clients, id, Some(pusher)) {
+                    self.waiters.note_follows_push(id);
+                    has_woken = true;
+                }
+            }
         }
         has_woken
     }

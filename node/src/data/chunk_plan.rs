@@ -8,7 +8,6 @@
 use rules::rule;
 use store::apply::{ChunkHead, ChunkKind};
 use store::commands::{Block, BlockReader, BlockingCall};
-use store::resp::gateway::UpstreamKind;
 use store::resp::{Command, CommandBuf, put_word};
 
 use super::Data;
@@ -81,7 +80,7 @@ impl Data {
             return None;
         }
         // The previous chunk ended before this transaction because it needs a dry run.
-        if client.next_chunk_seed.is_some() && !is_shared(client) {
+        if client.next_chunk_seed.is_some() && !client.is_shared_upstream() {
             return None;
         }
         let (logged, further) = self.choose_blocks(client, mode, &chunk.further, 0);
@@ -97,7 +96,7 @@ impl Data {
 
     /// Chooses how many of the `offered` blocks (commands or complete transactions) enter the log.
     /// Returns them, each encoded as one argument, with their cost.
-    fn choose_blocks(
+    pub(super) fn choose_blocks(
         &self,
         client: &Client,
         mut mode: Mode,
@@ -120,7 +119,7 @@ impl Data {
             if is_full || self.batches.is_long(bytes) || self.batches.must_hold_large_write(bytes) {
                 break;
             }
-            let Some(cost) = self.cost_of(mode, &block, is_shared(client)) else { break };
+            let Some(cost) = self.cost_of(mode, &block, client.is_shared_upstream()) else { break };
             if let Block::Select(db, _) = block {
                 mode.db = db;
             }
@@ -169,8 +168,4 @@ impl Data {
         let may_grow = self.admit(growth, mode.sender(), &[command.encoded()]).ok()?;
         Some(Cost { count: 1, steps, reply_bytes: 0, may_grow })
     }
-}
-
-fn is_shared(client: &Client) -> bool {
-    client.connection.upstream_kind == Some(UpstreamKind::Shared)
 }

@@ -88,6 +88,8 @@ pub struct Client {
     /// Random seed of the long write that ended the previous chunk. The next chunk starts with that
     /// write, and reuses the seed.
     pub(super) next_chunk_seed: Option<u64>,
+    /// The number of its latest chunks, in a row, that had no effect (`data/trials.rs`).
+    pub(super) idle_chunk_count: u8,
     replies: ReplyQueue,
     /// The commands queued since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,
@@ -111,6 +113,8 @@ pub struct Client {
     /// Whether this connection has only ever requested the node's status, like a gateway's
     /// heartbeat connection.
     pub is_heartbeat: bool,
+    /// Whether a gateway has ended this connection, and wants to use its socket for another client.
+    pub is_released: bool,
     dirty: bool,
 }
 

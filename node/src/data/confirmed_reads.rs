@@ -8,11 +8,13 @@ use std::collections::VecDeque;
 
 use paxos::Slot;
 use rand::RngCore;
+use rules::rule;
 
 use super::Data;
 use super::background::TaskKind;
 use super::clients::{ClientId, ClientRequest, OwnedCommand, REQUEST_BYTES};
 use super::reads::{Wait, WaitingRead};
+use super::trials::is_trial;
 use crate::log::batch::Mode;
 use store::activity::CallLog;
 use store::resp::{Args, Reply, ReplyWriter, longer_than};
@@ -50,9 +52,8 @@ impl Data {
         // Sort newest first, so that each request is inserted at the front of its queue, which is
         // cheap.
         reads.sort_by_key(|read| (read.id.client_id, Reverse(read.id.sequence)));
-        for WaitingRead { id, command, .. } in reads {
-            self.clients
-                .restart(id, command.map_or(ClientRequest::Barrier, ClientRequest::Command));
+        for WaitingRead { id, request, .. } in reads {
+            self.clients.restart(id, request);
         }
     }
 
@@ -74,7 +75,14 @@ impl Data {
             let id = read.id.client_id;
             let Some(client) = self.clients.table.get(id) else { return };
             let mode = client.mode(read.id.sequence);
-            let has_value = read.command.as_ref().is_some_and(|command| command.spec.is_read());
+            let has_value = read.command().is_some_and(|command| command.spec.is_read());
+            // Other clients' reads are queued behind this one. Closing makes the gateway resend each
+            // read on its client's own connection.
+            if rule!(LongReadEndsSharedUpstream, read.is_long && client.is_shared_upstream()) {
+                reads.push_front(read);
+                self.clients.table.close_upstream(id);
+                return self.reads.confirmed.put_back(reads, Wait::Client);
+            }
             let wait = if read.retry_after == Some(self.first_unapplied) {
                 self.to_consensus.wants_time_mark = true;
                 Some(Wait::TimeMark)
@@ -87,7 +95,7 @@ impl Data {
             {
                 // At the memory limit, short reads become background tasks too, so that the task
                 // queue decides which read gets memory first.
-                let runs_script = read.command.as_ref().is_some_and(|it| it.spec.runs_script);
+                let runs_script = read.command().is_some_and(|it| it.spec.runs_script);
                 let kind = if runs_script { TaskKind::ReadingScript } else { TaskKind::Read };
                 self.background.add(read.id, kind);
                 Some(Wait::BackgroundTask)
@@ -98,10 +106,13 @@ impl Data {
                 reads.push_front(read);
                 return self.reads.confirmed.put_back(reads, wait);
             }
+            let is_trial = is_trial(&read, client);
             if let Some(command) = self.blocking.join_queues(&self.store, read.id) {
-                read.command = Some(command.clone());
+                read.request = ClientRequest::Command(command.clone());
             }
-            let steps = match self.serve_read(&read, mode) {
+            let served =
+                if is_trial { Ok(self.run_trial(&read)) } else { self.serve_read(&read, mode) };
+            let steps = match served {
                 Ok(steps) => steps,
                 Err(Unfinished::OutOfSteps) => {
                     reads.push_front(WaitingRead { is_long: true, ..read });
@@ -130,7 +141,7 @@ impl Data {
     /// steps (units of work), including the cost of the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
         let reading = self.new_read_context(read.clock_ms);
-        let Some(call) = read.command.as_ref().map(OwnedCommand::call) else {
+        let Some(call) = read.command().map(OwnedCommand::call) else {
             self.end_barrier(read.id, None);
             return Ok(1);
         };

@@ -114,6 +114,7 @@ impl Data {
         let route = find_route(self, client)?;
         let mode = client.mode(id.sequence);
         let bytes_max = self.command_bytes_max();
+        let is_write = matches!(route, Route::Write { .. } | Route::Blocks(_) | Route::Exec { .. });
         let Data { clients, batches, random, .. } = self;
         match route {
             Route::Write { call, chunk: ChunkPlan { head, further }, may_grow } => {
@@ -168,7 +169,12 @@ impl Data {
             }
             Route::Read(call) => {
                 clients.set_stage(id, Stage::Read, 0);
-                self.reads.add(id, call);
+                let command = call.map(Call::into_owned);
+                self.reads.add(id, command.map_or(ClientRequest::Barrier, ClientRequest::Command));
+            }
+            Route::TrialOfBlocks => {
+                clients.set_stage(id, Stage::Read, 0);
+                self.reads.add(id, ClientRequest::Blocks);
             }
             Route::Subscription(call, change) => {
                 self.pubsub
@@ -201,6 +207,13 @@ impl Data {
                 clients.statistics.count_rejection(limit);
                 clients.complete(id, &reply);
             }
+        }
+        // A pop that is proposed with its push would always beat the other nodes' blocked clients.
+        if is_write
+            && !rule!(EarlyPopLeavesOtherNodesTheirTurn, self.consensus_status.others_listen)
+        {
+            let write = (mode.db, self.batches.last_command());
+            self.blocking.expect_pushes(&self.store, id.client_id, write);
         }
         Ok(())
     }

@@ -80,6 +80,11 @@ impl Data {
             }
             _ if !client.connection.is_upstream() => self.reject(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.mark_watch_failed(id),
+            Request::Release => {
+                let is_idle = !client.has_pending() && !client.has_unsent();
+                client.is_released = is_idle && !client.connection.is_unauthenticated();
+                self.clients.table.close_after_replies(id);
+            }
             Request::Age { ms } => {
                 client.connection.opened_ms = client.connection.opened_ms.saturating_sub(ms);
             }

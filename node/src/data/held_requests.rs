@@ -54,10 +54,12 @@ impl Data {
             Err(reason) => reason,
             // The read is routable, so it is still waiting either because the leader did not
             // confirm it in time, or because the batch was full and it was not retried.
-            Ok(Route::Read(_)) => match unconfirmed_hold_reason(held.id, client) {
-                Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
-                reason => reason,
-            },
+            Ok(Route::Read(_) | Route::TrialOfBlocks) => {
+                match unconfirmed_hold_reason(held.id, client) {
+                    Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
+                    reason => reason,
+                }
+            }
             Ok(_) if self.batches.is_full() => Hold::FullBatch,
             Ok(_) => return None,
         };
@@ -167,6 +169,9 @@ impl Data {
         for request in requests {
             self.abandon(request.kind);
             let id = request.id;
+            if self.blocking.sleep_instead_of_rejecting(&mut self.clients, &self.store, id) {
+                continue;
+            }
             self.clients.table.close_upstream(id.client_id);
             self.clients.complete(id, &reply);
             for held in self.clients.remove_held(id.client_id) {

@@ -17,7 +17,7 @@ use rules::rule;
 
 use self::confirmed::ConfirmedReads;
 pub(super) use self::confirmed::{ReadPath, Wait, WaitingRead};
-use super::clients::{Call, ClientId, ClientTable, RequestId};
+use super::clients::{ClientId, ClientRequest, ClientTable, RequestId};
 use crate::exchange::Lease;
 
 #[derive(Debug, Default)]
@@ -76,10 +76,10 @@ impl PendingReads {
         self.confirmed.check_invariants();
     }
 
-    pub(super) fn add(&mut self, id: RequestId, call: Option<Call<'_>>) {
+    pub(super) fn add(&mut self, id: RequestId, request: ClientRequest) {
         self.waiting.push(WaitingRead {
             id,
-            command: call.map(Call::into_owned),
+            request,
             path: ReadPath::Round,
             accepted_us: 0,
             clock_ms: 0,
@@ -90,7 +90,7 @@ impl PendingReads {
 
     /// Whether all unconfirmed reads are barriers, which only wait for up-to-date user accounts.
     pub(super) fn are_only_barriers(&self) -> bool {
-        self.waiting.iter().all(|read| read.command.is_none())
+        self.waiting.iter().all(|read| matches!(read.request, ClientRequest::Barrier))
     }
 
     /// Confirms the waiting reads using the lease, or else starts a new round for all of them and

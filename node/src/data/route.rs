@@ -36,6 +36,8 @@ pub(super) enum Route<'a> {
     /// The chunk joins the open batch. Its `head` is the whole log command.
     Blocks(ChunkPlan),
     DeclineChunk,
+    /// The chunk is confirmed like a read, for a trial (`trials.rs`).
+    TrialOfBlocks,
     /// The read joins the open batch, so that it sees the earlier writes on its connection.
     ReadInBatch {
         call: Call<'a>,
@@ -43,7 +45,8 @@ pub(super) enum Route<'a> {
         reply_bytes: usize,
     },
     /// The read is confirmed by the leader, and then served from the store. `None` stands for a
-    /// barrier (`users.rs`).
+    /// barrier (`users.rs`). A write takes this route to check its keys, or for a trial
+    /// (`trials.rs`).
     Read(Option<Call<'a>>),
     Subscription(Call<'a>, SubscriptionChange),
     /// The request to open a session or settle a chunk joins the open batch, even if memory or
@@ -91,7 +94,11 @@ impl Data {
             ClientRequest::Blocks => {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
-                Ok(self.plan_blocks(id, client).map_or(Route::DeclineChunk, Route::Blocks))
+                Ok(match self.plan_blocks(id, client) {
+                    Some(_) if self.deserves_trial(id, client) => Route::TrialOfBlocks,
+                    Some(plan) => Route::Blocks(plan),
+                    None => Route::DeclineChunk,
+                })
             }
             ClientRequest::Resume(resume) => {
                 self.check_exclusive(id, client, resume.bytes)?;
@@ -129,7 +136,13 @@ impl Data {
             None if client.is_exclusive(id.sequence) => self.route_blocking(id, client, call),
             None if call.spec.is_write() => {
                 self.check_write(id, client, call.len_bytes())?;
-                Ok(self.route_write(id, client, call))
+                let is_short = call.len_bytes() <= LARGE_BYTES;
+                Ok(match self.route_write(id, client, call) {
+                    Route::Write { .. } if is_short && self.deserves_trial(id, client) => {
+                        Route::Read(Some(call))
+                    }
+                    route => route,
+                })
             }
             None => self.route_read(id, client, call),
         }

@@ -71,7 +71,7 @@ impl Data {
             return None;
         }
         let read = self.reads.confirmed.first_of(id.client_id);
-        let command = read.command.clone().expect("a barrier is never long");
+        let command = read.command().expect("only a command can be long").clone();
         let clock_ms = read.clock_ms;
         let (reading, log) = (self.new_read_context(clock_ms), Box::new(self.call_log_for(*id)));
         let mode = self.clients.table.get(id.client_id)?.mode(id.sequence);

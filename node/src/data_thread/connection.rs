@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use paxos::Now;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::connection_scheduler::WorkPermit;
 use super::connections::ClientSocket;
@@ -26,10 +26,12 @@ use crate::os::clock;
 use crate::os::descriptors;
 use crate::os::sockets;
 use store::commands::{self, CommandContext, ConnectionState, Spec};
-use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser};
+use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser, gateway};
 
 /// After the last reply, the node waits this long for the client to close the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the node keeps a socket that a gateway has released. The gateway gives it up sooner.
+const RELEASED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Like `READ_BYTES`, for a gateway's heartbeat connection. Enough for one heartbeat and one
 /// report in a TLS record.
 const HEARTBEAT_READ_BYTES: usize = 128;
@@ -65,7 +67,7 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
         for (stream, peer) in waiting {
             match stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)) {
                 Ok(stream) if !descriptors::is_reserved(&stream) => {
-                    start_serving(&handle, stream, peer)
+                    start_serving(&handle, stream, peer, None)
                 }
                 _ => break,
             }
@@ -91,7 +93,7 @@ async fn accept_backlog(
         // If few file descriptors are left, stop after this client. The connections that were
         // evicted to make room must close before more are accepted.
         let is_last = descriptors::is_reserved(&stream);
-        start_serving(handle, stream, peer);
+        start_serving(handle, stream, peer, None);
         if is_last || handle.scheduler.is_interval_over() {
             return;
         }
@@ -99,8 +101,13 @@ async fn accept_backlog(
     }
 }
 
-/// Starts serving a client.
-fn start_serving(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
+/// Starts serving a client. `session` is the TLS session of a socket that a gateway reuses.
+fn start_serving(
+    handle: &Rc<Handle>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    session: Option<Transport>,
+) {
     let _ = stream.set_nodelay(true);
     let socket = socket2::SockRef::from(&stream);
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
@@ -122,7 +129,7 @@ fn start_serving(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let now_ms = clock::now().wall_ms;
     let state = |id| ConnectionState::new(id, peer.to_string(), local, open, now_ms);
     let id = thread.data.clients.table.open(state);
-    let transport = Transport::new(thread.tls.is_some());
+    let transport = session.unwrap_or_else(|| Transport::new(thread.tls.is_some()));
     let connection = thread.connections.open(id, stream, peer.ip(), transport, !open);
     drop(thread);
     let handle = Rc::clone(handle);
@@ -134,22 +141,58 @@ fn start_serving(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
             // so the node has to discard those bytes. It discards only a few for an unauthenticated
             // client, whose commands must be short.
             let ignored_bytes_max = 4 * handle.thread.borrow().request_limits(id).command_bytes_max;
+            let is_released = is_closed_by_node
+                && handle
+                    .thread
+                    .borrow()
+                    .data
+                    .clients
+                    .table
+                    .get(id)
+                    .is_some_and(|it| it.is_released);
             handle.thread.borrow_mut().data.close(id);
             // Wake the event loop: another client may now get the element that this one was waiting
             // for, and its subscriptions must be removed through the log.
             handle.mailboxes.wake_data.notify_one();
-            if is_closed_by_node {
+            if is_closed_by_node && !is_released {
                 connection.transport.send_close_notify(&connection.stream);
                 sockets::close_gracefully(&connection.stream, CLOSE_TIMEOUT, ignored_bytes_max)
                     .await;
             }
+            is_released
         };
-        tokio::select! {
-            () = until_closed => {}
-            () = connection.abort.notified() => handle.thread.borrow_mut().data.close(id),
-        }
+        let is_released = tokio::select! {
+            is_released = until_closed => is_released,
+            () = connection.abort.notified() => {
+                handle.thread.borrow_mut().data.close(id);
+                false
+            }
+        };
         handle.thread.borrow_mut().connections.close(id);
+        if is_released
+            && let Some(ClientSocket { stream, transport, .. }) = Rc::into_inner(connection)
+            && is_reused(&handle, &stream, &transport).await
+        {
+            // A plaintext socket must pass the current TLS settings again.
+            start_serving(&handle, stream, peer, Some(transport).filter(|it| !it.is_plain()));
+        }
     });
+}
+
+/// Confirms that a gateway has released a socket, and waits until it sends its next client's first
+/// bytes. No client exists in the meantime, so the next one cannot inherit anything.
+async fn is_reused(handle: &Handle, stream: &TcpStream, transport: &Transport) -> bool {
+    let end = gateway::header(gateway::kind::END, 0);
+    if transport.try_write(stream, &end).ok() != Some(end.len()) {
+        return false;
+    }
+    let mut stop_accepting = handle.thread.borrow().connections.stop_accepting.subscribe();
+    let first = &mut [0];
+    tokio::select! {
+        biased;
+        _ = stop_accepting.wait_for(|stop| *stop) => false,
+        peeked = timeout(RELEASED_TIMEOUT, stream.peek(first)) => matches!(peeked, Ok(Ok(1))),
+    }
 }
 
 /// The state of the task that serves one client.

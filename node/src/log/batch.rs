@@ -61,6 +61,8 @@ pub struct BatchedCommand<'a> {
 #[derive(Debug)]
 pub struct BatchBuilder {
     bytes: Vec<u8>,
+    /// Where the arguments of the last command start in `bytes`.
+    last_start: usize,
 }
 
 impl Default for BatchBuilder {
@@ -73,7 +75,7 @@ impl BatchBuilder {
     pub fn with_capacity(capacity_bytes: usize) -> BatchBuilder {
         let mut bytes = Vec::with_capacity(capacity_bytes);
         bytes.resize(HEADER_LEN, 0);
-        BatchBuilder { bytes }
+        BatchBuilder { bytes, last_start: HEADER_LEN }
     }
 
     /// For tests and tools: adds a command for database 0.
@@ -88,7 +90,12 @@ impl BatchBuilder {
         self.bytes.reserve(size_of::<u32>() + Mode::LEN + len_bytes);
         self.bytes.put_u32_le(checked_length(len_bytes) | if may_grow { MAY_GROW } else { 0 });
         mode.put(&mut self.bytes);
+        self.last_start = self.bytes.len();
         parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+    }
+
+    pub fn last_command(&self) -> Command<'_> {
+        Command::decode(&self.bytes[self.last_start..])
     }
 
     pub fn len_bytes(&self) -> usize {

@@ -8,8 +8,10 @@
 //!    the node what to do next. Only a chunk (a numbered group of commands from a gateway) takes
 //!    several steps: one per command, and one for its end.
 
+mod forecast;
 mod log_command;
 
+pub use forecast::Forecast;
 pub use log_command::{ChunkHead, ChunkKind, DryRun, LogCommand, LoggedChunk, SessionAction};
 
 use rules::rule;

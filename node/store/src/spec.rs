@@ -196,10 +196,12 @@ impl Spec {
     }
 
     /// Whether a gateway may send the command on an upstream connection shared by many clients:
-    /// whatever its arguments, it never blocks and is unlikely to delay the commands queued after
-    /// it. Slow writes qualify, because they delay all clients anyway.
+    /// whatever its arguments, it never blocks. A read that turns out to be long ends the sharing.
+    /// Slow writes qualify, because they delay all clients anyway.
     pub(crate) fn is_shareable(&self) -> bool {
-        (self.is_write() || (self.is_read() && self.label().has_flag("fast")))
+        let is_often_short =
+            self.label().has_flag("fast") || !(self.keys.is_empty() || self.runs_script);
+        (self.is_write() || (self.is_read() && is_often_short))
             && self.blocks.is_none()
             && self.variant.is_none_or(|variant| variant.spec.is_shareable())
     }

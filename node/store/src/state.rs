@@ -240,6 +240,12 @@ impl Store {
         (effects.recording != Recording::Nothing).then(|| std::mem::take(&mut effects.changed))
     }
 
+    /// Returns a number that grows with every change to the data and with every published message.
+    /// Not part of the replicated state.
+    pub fn effect_count(&self) -> u64 {
+        self.keyspace.effects.count
+    }
+
     /// For a replay of the history: returns what happened to the keys since the last call. The
     /// first call starts the recording.
     pub fn take_audit(&mut self) -> AuditedChanges<'_> {

@@ -46,6 +46,20 @@ pub(crate) fn neighbor_of_a_postponed_write_is_executed_once_without_settling() 
 }
 
 #[test]
+pub(crate) fn long_read_does_not_delay_the_neighbor() {
+    let mut rig = Rig::new();
+    let members = Vec::from_iter((0..10_000).map(|number| format!("m{number}"))).join(" ");
+    rig.ask_directly(&format!("SADD many {members}; RPUSH few a b"));
+    for _ in 0..3 {
+        assert_eq!(rig.ask_both("LRANGE few 0 0", "LRANGE few 1 1"), ["*1 $a", "*1 $b"]);
+    }
+    assert!(rig.shared_count() > 0, "short reads of collections share a connection");
+    // The long read never finishes.
+    rig.cluster.holds_tasks = true;
+    assert_eq!(rig.ask_both("SINTERCARD 2 many many", "LRANGE few 1 1"), ["", "*1 $b"]);
+}
+
+#[test]
 fn read_only_scripts_do_not_use_a_shared_upstream() {
     for name in ["eval_ro", "evalsha_ro", "fcall_ro"] {
         assert!(!shareable_names().contains(&name.to_owned()), "{name}");

@@ -75,7 +75,8 @@ pub(crate) fn pop_after_its_own_push_does_not_overtake_a_waiting_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     for (index, pop) in [(leader, "BLPOP k 0"), (follower, "BLPOP other k 0")] {
         let (older, pusher) = (blocked(&mut cluster, index, "BLPOP k 0"), cluster.client(index));
-        cluster.send(index, pusher, "LPUSH k a");
+        // With a plain `LPUSH`, the older pop would share its batch.
+        cluster.send(index, pusher, "EVAL return(redis.call('LPUSH','k','a')) 0");
         cluster.send(index, pusher, pop);
         cluster.wait(100);
         assert_eq!([older, pusher].map(|it| cluster.replies(index, it)), ["*2 $k $a", ":1"]);

@@ -134,6 +134,7 @@ fn messages_about_the_placement_of_clients_keep_their_format() {
         (Request::Report(placement.clone()), "09010000000200000003000000"),
         (Request::RollCall, "0a"),
         (Request::Age { ms: 4 }, "0b0400000000000000"),
+        (Request::Release, "0d"),
     ] {
         assert_eq!(golden::hex(&borsh::to_vec(&request).unwrap()), hex);
     }

@@ -126,7 +126,9 @@ impl Simulation {
                 }
                 Output::Write(socket) => self.gateway_writes(gateway, socket),
                 Output::Read(_) => {}
-                Output::Close(socket) => self.gateway_closes(gateway, socket),
+                Output::Close(socket) | Output::Release(socket) => {
+                    self.gateway_closes(gateway, socket)
+                }
                 Output::Event(report) => self.note_report(gateway, &report),
             }
         }

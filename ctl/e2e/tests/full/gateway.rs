@@ -5,6 +5,7 @@ mod completeness;
 mod introspection;
 mod misconfiguration;
 pub(crate) mod process;
+mod reuse;
 mod scenarios;
 mod shutdown;
 

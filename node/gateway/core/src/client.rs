@@ -189,6 +189,11 @@ impl Client {
         if self.phase == Phase::Draining && (is_blocked || is_idle || is_too_late) {
             if is_idle {
                 shared.sockets.send(self.socket, &self.protocol_error);
+                if self.state.reroutes_transparently() {
+                    self.upstream
+                        .iter()
+                        .for_each(|it| it.release(&shared.nodes, &mut shared.sockets));
+                }
             }
             self.leave(shared);
         }

@@ -52,7 +52,7 @@ mod upstream;
 pub use events::{Condition, Event, Reason};
 pub use gateway::{Gateway, Settings, Stats};
 pub use nodes::TICK_US;
-pub use resp::gateway::Introduction;
+pub use resp::gateway::{Frame, Introduction, Request};
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use shared_upstreams::SHARED_UPSTREAMS_MAX;

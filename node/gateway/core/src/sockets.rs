@@ -28,6 +28,9 @@ pub enum Output {
     Read(Socket),
     /// Close the socket. The gateway has forgotten it, and ignores further calls for it.
     Close(Socket),
+    /// Like `Close`, for an idle upstream connection whose node supports
+    /// [`Request::Release`](resp::gateway::Request::Release).
+    Release(Socket),
     Event(Event),
 }
 
@@ -133,9 +136,17 @@ impl Sockets {
     }
 
     pub(crate) fn close(&mut self, socket: Socket) {
+        self.remove(socket, Output::Close);
+    }
+
+    pub(crate) fn release(&mut self, socket: Socket) {
+        self.remove(socket, Output::Release);
+    }
+
+    fn remove(&mut self, socket: Socket, output: fn(Socket) -> Output) {
         if let Some(connection) = self.open.remove(&socket) {
             self.descriptors -= connection.role.descriptors();
-            self.outputs.push_back(Output::Close(socket));
+            self.outputs.push_back(output(socket));
         }
     }
 

@@ -93,6 +93,16 @@ impl Upstream {
         }
     }
 
+    /// Offers the socket for reuse if nothing is on its way in either direction.
+    pub(crate) fn release(&self, nodes: &Nodes, sockets: &mut Sockets) {
+        let is_idle = self.input_tick.is_some()
+            && self.awaited.is_empty()
+            && sockets.memory_bytes(self.socket) == 0;
+        if is_idle && nodes.has_roster(self.node) {
+            sockets.release(self.socket);
+        }
+    }
+
     /// Sends the commands that restore the client's state on this new connection.
     pub(crate) fn restore(&mut self, state: &State, sockets: &mut Sockets) {
         self.has_state = true;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::rule;
 use rustc_hash::FxHashMap;
 use store::commands::{AwaitedKey, BlockingCall, Readiness};
 use store::resp::Reply;
@@ -22,6 +23,8 @@ pub(super) struct Waiter {
     /// The queues that it waits in. Empty until a confirmed read has checked its keys.
     awaited: Vec<AwaitedKey>,
     pub(super) has_slept: bool,
+    /// Whether it is awake for a push that may not have been applied yet (`early_pops.rs`).
+    pub(super) follows_push: bool,
     /// The client whose write woke it.
     pub(super) cause: Option<ClientId>,
 }
@@ -72,8 +75,17 @@ impl Waiters {
     ) {
         self.last_ticket += 1;
         let (ticket, awaited) = (self.last_ticket, Vec::new());
-        let waiter =
-            Waiter { id, command, db, deadline_us, ticket, awaited, has_slept: false, cause: None };
+        let waiter = Waiter {
+            id,
+            command,
+            db,
+            deadline_us,
+            ticket,
+            awaited,
+            has_slept: false,
+            follows_push: false,
+            cause: None,
+        };
         let previous = self.by_client.insert(id.client_id, waiter);
         assert!(previous.is_none(), "read a request from a blocked connection");
     }
@@ -126,7 +138,7 @@ impl Waiters {
     pub(super) fn put_to_sleep(&mut self, id: ClientId) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
         self.deadlines.insert((waiter.deadline_us, id));
-        waiter.has_slept = true;
+        (waiter.has_slept, waiter.follows_push) = (true, false);
         let cause = waiter.cause.take();
         self.forget_cause(cause);
     }
@@ -141,6 +153,10 @@ impl Waiters {
             *self.caused_counts.entry(cause).or_default() += 1;
         }
         Some(waiter)
+    }
+
+    pub(super) fn note_follows_push(&mut self, id: ClientId) {
+        self.by_client.get_mut(&id).expect("the waiter was just woken").follows_push = true;
     }
 
     pub(super) fn remove(&mut self, id: ClientId) -> Option<Waiter> {
@@ -225,6 +241,23 @@ impl Waiters {
             woken.clients.extend(asleep.map(|id| (id, error.clone())));
         }
         woken
+    }
+
+    /// Returns up to `count` clients that are asleep on `list`, oldest first. Returns none if the key
+    /// has another type, because a push to it fails.
+    pub(super) fn oldest_sleepers(
+        &self,
+        list: AwaitedKey,
+        count: usize,
+        store: &Store,
+    ) -> Vec<ClientId> {
+        let queue = self.queues.range((list, 0)..=(list, u64::MAX)).map(|(_, entry)| *entry);
+        let Some((first, position)) = queue.clone().next() else { return Vec::new() };
+        let readiness = store.readiness(self.by_client[&first].call(), position, store.time_ms());
+        if rule!(EarlyPopNeedsList, readiness == Readiness::WrongType) {
+            return Vec::new();
+        }
+        queue.map(|(id, _)| id).filter(|id| self.is_asleep(*id)).take(count).collect()
     }
 
     pub(super) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {

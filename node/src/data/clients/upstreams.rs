@@ -6,7 +6,7 @@
 //! gateway disconnects the client too.
 
 use rules::rule;
-use store::resp::gateway::{Frame, Status};
+use store::resp::gateway::{Frame, Status, UpstreamKind};
 
 use super::{Client, ClientId, ClientTable, Clients, RequestId};
 use crate::status::metrics::{Code, Op};
@@ -25,6 +25,11 @@ impl Client {
     /// Whether this client has sent a request, and is connected without a gateway.
     pub fn is_direct(&self) -> bool {
         !(self.connection.is_upstream() || self.is_heartbeat || self.is_new())
+    }
+
+    /// Whether a gateway sends the commands of many clients on this connection.
+    pub(in crate::data) fn is_shared_upstream(&self) -> bool {
+        self.connection.upstream_kind == Some(UpstreamKind::Shared)
     }
 
     /// Like [`Client::close_now`], but prevents a gateway from rerouting the client to another

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use paxos::Slot;
 use rustc_hash::FxHashMap;
 
-use crate::data::clients::{ClientId, OwnedCommand, RequestId};
+use crate::data::clients::{ClientId, ClientRequest, OwnedCommand, RequestId};
 
 #[derive(Debug)]
 pub(in crate::data) struct WaitingRead {
     pub(in crate::data) id: RequestId,
-    /// `None` for a barrier, which only waits for up-to-date user accounts (`users.rs`).
-    pub(in crate::data) command: Option<OwnedCommand>,
+    /// A command, a barrier (`users.rs`), or the blocks of a chunk that gets a trial (`trials.rs`).
+    pub(in crate::data) request: ClientRequest,
     pub(in crate::data) path: ReadPath,
     /// When the node started confirming the read.
     pub(in crate::data) accepted_us: u64,
@@ -24,6 +24,15 @@ pub(in crate::data) struct WaitingRead {
     pub(in crate::data) retry_after: Option<Slot>,
     /// Set if the read turned out to be too long for the data thread.
     pub(in crate::data) is_long: bool,
+}
+
+impl WaitingRead {
+    pub(in crate::data) fn command(&self) -> Option<&OwnedCommand> {
+        match &self.request {
+            ClientRequest::Command(command) => Some(command),
+            _ => None,
+        }
+    }
 }
 
 /// How a read is confirmed.

@@ -72,9 +72,8 @@ impl<'a> BlockingCall<'a> {
 impl Store {
     /// Returns the keys that a command blocks on, in the order of [`BlockingCall::keys`].
     pub fn awaited_keys(&self, call: BlockingCall<'_>) -> Vec<AwaitedKey> {
-        let awaited = |key, kind: Kind, name: &[u8]| AwaitedKey {
-            key: self.keyspace.key_id(call.db, key),
-            pool: xxh3_64_with_seed(name, 2 * kind as u64 + u64::from(call.spec.is_write())),
+        let awaited = |key, kind, name: &[u8]| {
+            self.awaited_key(call.db, key, kind, name, call.spec.is_write())
         };
         match call.spec.blocks {
             Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) => {
@@ -88,6 +87,19 @@ impl Store {
                 request.streams().map(|(key, id)| awaited(key, Kind::Stream, pool(id))).collect()
             }
         }
+    }
+
+    /// `name` distinguishes the pools of a stream. `takes` is false for a command that only reads.
+    pub(crate) fn awaited_key(
+        &self,
+        db: u8,
+        key: &[u8],
+        kind: Kind,
+        name: &[u8],
+        takes: bool,
+    ) -> AwaitedKey {
+        let pool = xxh3_64_with_seed(name, 2 * kind as u64 + u64::from(takes));
+        AwaitedKey { key: self.keyspace.key_id(db, key), pool }
     }
 
     /// Checks whether the key at `position` in [`BlockingCall::keys`] can serve the blocked

@@ -66,6 +66,8 @@ pub(crate) struct Effects {
     pub(crate) has_lost_events: bool,
     /// Whether messages without subscribers may have been dropped from `messages`.
     pub(crate) has_lost_unmatched: bool,
+    /// See [`Store::effect_count`](crate::Store::effect_count).
+    pub(crate) count: u64,
 }
 
 impl Topic {

@@ -208,6 +208,7 @@ impl Keyspace {
     /// Performs the irreversible part of a change: marks the key as modified for `WATCH`, and frees
     /// the old value.
     fn finalize_change(&mut self, db: u8, position: Position, change: Change) {
+        self.effects.count += 1;
         // `change_count` is used to estimate how many tree nodes were copied on write. Publishing a
         // message copies none, so it does not count.
         self.change_count += u64::from(!matches!(change, Change::Published(_) | Change::Event(_)));

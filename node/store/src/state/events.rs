@@ -170,6 +170,7 @@ impl Store {
         *bytes += UNMATCHED_OVERHEAD_BYTES + channel.len();
         if *bytes > UNMATCHED_BYTES_MAX {
             self.keyspace.effects.has_lost_unmatched = true;
+            self.keyspace.effects.count += 1;
             return;
         }
         let is_payload_dropped = *bytes + payload.len() > UNMATCHED_BYTES_MAX / 2;

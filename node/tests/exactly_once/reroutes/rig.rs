@@ -298,7 +298,7 @@ impl Rig {
                 Output::Connect { socket, address } => self.connect(socket, &address),
                 Output::Write(socket) => self.write(socket),
                 Output::Close(socket) if socket == self.client => self.is_closed = true,
-                Output::Close(socket) => {
+                Output::Close(socket) | Output::Release(socket) => {
                     if let Some(wire) = self.wires.get_mut(&socket) {
                         wire.is_closed_by_gateway = true;
                     }

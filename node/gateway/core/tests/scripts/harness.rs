@@ -126,7 +126,7 @@ impl Harness {
                         if is_upstream { &mut self.upstreams } else { &mut self.heartbeats };
                     sockets.insert(socket, address);
                 }
-                Output::Close(socket) => {
+                Output::Close(socket) | Output::Release(socket) => {
                     self.upstreams.remove(&socket);
                     self.heartbeats.remove(&socket);
                     self.closed.insert(socket);

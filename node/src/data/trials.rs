@@ -1,0 +1,141 @@
+//! Answers a gateway's writes without a log entry if they change nothing, such as a pop from an
+//! empty queue or an attempt to take a lock that is held.
+//!
+//! If a connection's last chunks changed nothing, its next chunk gets a *trial*. The chunk is
+//! confirmed like a read, and then executed on a copy of the store. A command that leaves the copy
+//! unchanged was in effect a read, so its reply is linearizable. The first command that does have an
+//! effect ends the trial, and takes the usual path through the log.
+//!
+//! A trial does not use up the chunk's number. If the connection breaks, the gateway finds that the
+//! chunk was not executed, and resends the commands that have no reply yet.
+
+use rules::required;
+use store::activity::CallLog;
+use store::apply::{Applied, LogCommand, Origin, Output, Run, queueing_replies};
+use store::commands::{self, Transaction};
+use store::resp::{Command, ReplyWriter};
+use store::{Applying, CHUNK_LIMITS, ChunkLimits, Reading, Store};
+
+use super::Data;
+use super::clients::{Call, Client, ClientRequest, OwnedCommand, RequestId};
+use super::reads::WaitingRead;
+use crate::status::metrics::Op;
+
+/// A trial that fails delays its write by one round trip, so it takes this many chunks in a row
+/// without any effect to start one.
+const IDLE_CHUNKS_MIN: u8 = 3;
+
+/// A copy of the store, and the work that a chunk has done on it.
+struct Trial {
+    copy: Store,
+    origin: Origin,
+    steps: usize,
+    reply_bytes: usize,
+}
+
+/// Whether a confirmed read stands for a trial. A write can also be a blocking pop that checks its
+/// keys.
+pub(super) fn is_trial(read: &WaitingRead, client: &Client) -> bool {
+    match &read.request {
+        ClientRequest::Command(it) => it.spec.is_write() && !client.is_exclusive(read.id.sequence),
+        request => matches!(request, ClientRequest::Blocks),
+    }
+}
+
+impl Data {
+    /// Whether a write that could join the open batch should get a trial instead.
+    pub(super) fn deserves_trial(&self, id: RequestId, client: &Client) -> bool {
+        client.idle_chunk_count >= IDLE_CHUNKS_MIN
+            && client.chunk_of(id.sequence).is_some()
+            && client.is_first(id.sequence)
+            && !client.has_one_shot_mode(id.sequence)
+            && !self.blocking.has_pops_woken_by(id.client_id)
+    }
+
+    /// Runs a confirmed trial, and returns its cost in steps.
+    pub(super) fn run_trial(&mut self, read: &WaitingRead) -> usize {
+        let (id, first) = (read.id, read.command().map(OwnedCommand::call));
+        let Reading { clock_ms, seed } = self.new_read_context(read.clock_ms);
+        let client = self.clients.table.get(id.client_id).expect("its read is being served");
+        let mode = client.mode(id.sequence);
+        let offered = client.chunk_of(id.sequence).map_or(&[][..], |chunk| &chunk.further);
+        let first_bytes = first.map_or(0, |call| call.len_bytes());
+        let (further, _) = self.choose_blocks(client, mode, offered, first_bytes);
+        let further = Command::decode(&further).words().map(Command::decode);
+        let mut commands = first.map(|call| call.command).into_iter().chain(further);
+
+        let applying = Applying { slot: self.first_unapplied.0, time_ms: clock_ms, seed };
+        let (node, sender, protocol) = (self.profile.node, mode.sender(), mode.protocol);
+        let origin = Origin { applying, node, sender, protocol };
+        let mut trial = Trial { copy: self.store.clone(), origin, steps: 0, reply_bytes: 0 };
+        // Expiring a key is an effect too.
+        let has_due_key = self.store.next_deadline_ms().is_some_and(|ms| ms <= clock_ms);
+        let has_begun =
+            !has_due_key && commands.next().is_some_and(|it| self.try_command(&mut trial, id, it));
+        if !(has_begun && commands.all(|it| self.try_command(&mut trial, id, it))) {
+            self.clients.table.update(id.client_id, |client| client.idle_chunk_count = 0);
+        }
+        if has_begun {
+            self.counts.add_read(read.path);
+            self.clients.complete_with_end(id);
+        } else {
+            let command = first.map(Call::into_owned);
+            self.clients.restart(id, command.map_or(ClientRequest::Blocks, ClientRequest::Command));
+        }
+        trial.steps
+    }
+
+    /// Executes a command or a transaction. If it has no effect, sends its replies and returns true.
+    fn try_command(&mut self, trial: &mut Trial, id: RequestId, command: Command<'_>) -> bool {
+        let mut log = self.call_log_for(id);
+        let Some(op) = trial.execute(command, &log, &mut self.reply) else { return false };
+        let has_no_effect = trial.copy.effect_count() == self.store.effect_count();
+        if !required!(TrialEndsAtFirstEffect, has_no_effect) {
+            return false;
+        }
+        if let Some(transaction) = Transaction::read(command) {
+            let mut reply = ReplyWriter::default();
+            for status in queueing_replies(transaction.commands.len()) {
+                reply.restart(trial.origin.protocol, usize::MAX);
+                reply.status(status);
+                self.clients.send_executed(id, Op::Local, &mut reply);
+            }
+        }
+        let read_keys = log.take_read_keys();
+        self.clients.record_stats(id.client_id, log);
+        self.clients.send_executed(id, op, &mut self.reply);
+        self.trackers.track(&mut self.clients.table, id.client_id, read_keys, None);
+        true
+    }
+}
+
+impl Trial {
+    /// Executes a command or a transaction on the copy. Returns `None` if it may block, changes the
+    /// connection's state, or hits a limit.
+    fn execute(
+        &mut self,
+        command: Command<'_>,
+        log: &CallLog,
+        reply: &mut ReplyWriter,
+    ) -> Option<Op> {
+        let ChunkLimits { reply_bytes_max, write_steps_max, read_steps_max, .. } = CHUNK_LIMITS;
+        if self.steps >= write_steps_max || self.reply_bytes >= reply_bytes_max {
+            return None;
+        }
+        let output = Output { reply, reply_bytes_max, local_replies: &[], log };
+        let (op, steps) = match commands::check(command) {
+            Ok(spec) if spec.is_read() => {
+                (Op::Read, self.copy.read_in_log(self.origin, command, read_steps_max, output)?)
+            }
+            Ok(spec) if !spec.is_write() || spec.is_blocking_pop() => return None,
+            _ => {
+                let mut run = Run::new(self.origin, LogCommand::Postponable(command, None));
+                let Applied::Write(_, cost) = run.step(&mut self.copy, output) else { return None };
+                (Op::Write, cost.steps)
+            }
+        };
+        self.steps += steps;
+        self.reply_bytes += reply.len_bytes();
+        (reply.is_complete() && log.rejection().is_none()).then_some(op)
+    }
+}
