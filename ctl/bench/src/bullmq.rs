@@ -8,7 +8,7 @@ use bytes::Bytes;
 use redis_client::resp::Reply;
 use workload::speed::{Result, Server};
 
-use crate::generator::Client;
+use crate::client::Client;
 
 // The keys and arguments below were captured with `MONITOR` from BullMQ 3.4.4 for Python, using the
 // `removeOnComplete` option. The binary arguments are MessagePack.

@@ -4,30 +4,23 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redis_client::Connection;
-use redis_client::resp::{self, Reply};
+use redis_client::resp::Reply;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use workload::speed::{Measured, Result, Server, Stopwatch, Workload, block_on, exchange};
+use workload::speed::{Measured, Result, Stopwatch, Workload, block_on};
 
 use crate::bullmq::Bullmq;
 use crate::cases::Case;
+use crate::client::Client;
+pub use crate::client::Subject;
 use crate::template::{Trip, Values};
 
 /// A case's data is written in pipelines of about this many bytes.
 const FILL_BYTES: usize = 128 << 10;
-const WAIT: [&str; 3] = ["WAIT", "1", "20000"];
-
-#[derive(Clone, Debug)]
-pub struct Subject {
-    /// Connects with permission to send any command.
-    pub server: Server,
-    /// Whether a write is complete only after `WAIT 1`, as in Redis.
-    pub needs_wait: bool,
-}
 
 /// Replaces all of the server's data with the case's.
 pub fn fill(case: &Case, subject: &Subject) -> Result<()> {
@@ -177,40 +170,5 @@ impl Run {
             return Err("a write returned null, so it changed nothing".into());
         }
         Ok(())
-    }
-}
-
-pub(crate) struct Client {
-    pub(crate) number: usize,
-    connection: Connection,
-    needs_wait: bool,
-    out: BytesMut,
-}
-
-impl Client {
-    async fn connect(subject: &Subject, number: usize) -> Result<Client> {
-        let connection = subject.server.connect(number).await?;
-        Ok(Client { number, connection, needs_wait: subject.needs_wait, out: BytesMut::new() })
-    }
-
-    /// Sends one write, whose words are `first` followed by `rest`.
-    pub(crate) async fn write(&mut self, first: &[Bytes], rest: &[&[u8]]) -> Result<Reply> {
-        let words = Vec::from_iter(first.iter().map(|word| &word[..]).chain(rest.iter().copied()));
-        resp::encode(&mut self.out, &words);
-        self.send(1, true).await
-    }
-
-    /// Sends the `count` commands in `out`, and returns the last reply.
-    async fn send(&mut self, count: usize, writes: bool) -> Result<Reply> {
-        let waits = writes && self.needs_wait;
-        if waits {
-            resp::encode(&mut self.out, &WAIT);
-        }
-        let reply = exchange(&mut self.connection, &self.out, count).await?;
-        self.out.clear();
-        if waits && !matches!(self.connection.receive().await?, Reply::Integer(1..)) {
-            return Err("a write did not reach a replica in time".into());
-        }
-        Ok(reply)
     }
 }

@@ -6,6 +6,7 @@
 
 mod bullmq;
 pub mod cases;
+mod client;
 pub mod cloud;
 pub mod floor;
 pub mod generator;
