@@ -106,13 +106,10 @@ impl Data {
                 reads.push_front(read);
                 return self.reads.confirmed.put_back(reads, wait);
             }
-            let is_trial = is_trial(&read, client);
             if let Some(command) = self.blocking.join_queues(&self.store, read.id) {
                 read.request = ClientRequest::Command(command.clone());
             }
-            let served =
-                if is_trial { Ok(self.run_trial(&read)) } else { self.serve_read(&read, mode) };
-            let steps = match served {
+            let steps = match self.serve_read(&read, mode) {
                 Ok(steps) => steps,
                 Err(Unfinished::OutOfSteps) => {
                     reads.push_front(WaitingRead { is_long: true, ..read });
@@ -141,6 +138,9 @@ impl Data {
     /// steps (units of work), including the cost of the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
         let reading = self.new_read_context(read.clock_ms);
+        if self.clients.table.get(read.id.client_id).is_some_and(|client| is_trial(read, client)) {
+            return Ok(self.run_trial(read, reading));
+        }
         let Some(call) = read.command().map(OwnedCommand::call) else {
             self.end_barrier(read.id, None);
             return Ok(1);

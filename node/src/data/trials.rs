@@ -21,9 +21,9 @@ use super::clients::{Call, Client, ClientRequest, OwnedCommand, RequestId};
 use super::reads::WaitingRead;
 use crate::status::metrics::Op;
 
-/// A trial that fails delays its write by one round trip, so it takes this many chunks in a row
-/// without any effect to start one.
-const IDLE_CHUNKS_MIN: u8 = 3;
+/// It takes this many chunks in a row without any effect to start a trial. One that fails delays its
+/// write by a round trip, and copies the string that it changes.
+const IDLE_CHUNKS_MIN: u8 = 16;
 
 /// A copy of the store, and the work that a chunk has done on it.
 struct Trial {
@@ -46,16 +46,16 @@ impl Data {
     /// Whether a write that could join the open batch should get a trial instead.
     pub(super) fn deserves_trial(&self, id: RequestId, client: &Client) -> bool {
         client.idle_chunk_count >= IDLE_CHUNKS_MIN
-            && client.chunk_of(id.sequence).is_some()
+            && client.chunk_of(id.sequence).is_some_and(|chunk| self.store.accepts_chunk(chunk.id))
             && client.is_first(id.sequence)
             && !client.has_one_shot_mode(id.sequence)
             && !self.blocking.has_pops_woken_by(id.client_id)
     }
 
     /// Runs a confirmed trial, and returns its cost in steps.
-    pub(super) fn run_trial(&mut self, read: &WaitingRead) -> usize {
+    pub(super) fn run_trial(&mut self, read: &WaitingRead, reading: Reading) -> usize {
         let (id, first) = (read.id, read.command().map(OwnedCommand::call));
-        let Reading { clock_ms, seed } = self.new_read_context(read.clock_ms);
+        let Reading { clock_ms, seed } = reading;
         let client = self.clients.table.get(id.client_id).expect("its read is being served");
         let mode = client.mode(id.sequence);
         let offered = client.chunk_of(id.sequence).map_or(&[][..], |chunk| &chunk.further);

@@ -7,8 +7,10 @@ const RELEASE: &str =
 
 /// Makes the client's next write a trial.
 fn poll(rig: &mut Rig) {
-    for _ in 0..3 {
-        assert_eq!(rig.ask("RPOP empty"), "$-1");
+    for _ in 0..16 {
+        rig.send("RPOP empty");
+        rig.await_bytes(1);
+        assert_eq!(std::mem::take(&mut rig.received), b"$-1\r\n");
     }
 }
 
@@ -33,7 +35,7 @@ fn polling_does_not_enter_the_log() {
         assert_eq!(rig.ask(commands), replies);
         assert_eq!(next_slot(&rig), slot, "{commands}");
     }
-    for _ in 0..6 {
+    for _ in 0..20 {
         assert_eq!(rig.ask_both("RPOP empty", "SETNX lock other"), ["$-1", ":0"]);
     }
     let (slot, shared_count) = (next_slot(&rig), rig.shared_count());
@@ -104,12 +106,16 @@ fn cut_off_leader_does_not_report_an_empty_queue() {
 
 #[test]
 fn commands_are_executed_once_if_the_connection_breaks_during_a_trial() {
-    for direction in [Direction::ToNode, Direction::FromNode] {
-        for after_bytes in 0..if direction == Direction::ToNode { 160 } else { 50 } {
+    for (commands, replies) in [
+        ("RPOP empty; DEL n; INCR n; RPOP empty", "$-1 :0 :1 $-1"),
+        ("MULTI; DEL n; EXEC; INCR n", "+OK +QUEUED *1 :0 :1"),
+    ] {
+        let cuts = (0..160).step_by(7).map(|bytes| (Direction::ToNode, bytes));
+        for (direction, after_bytes) in cuts.chain((0..50).map(|it| (Direction::FromNode, it))) {
             let mut rig = Rig::new();
             poll(&mut rig);
             rig.break_after(direction, after_bytes);
-            assert_eq!(rig.ask("RPOP empty; DEL n; INCR n; RPOP empty"), "$-1 :0 :1 $-1");
+            assert_eq!(rig.ask(commands), replies, "{direction:?} {after_bytes}");
             assert_eq!(rig.ask_directly("GET n"), "$1");
         }
     }
