@@ -290,7 +290,7 @@ table! {
         .by(&["op", "code"]);
     LIMIT_REJECTIONS = counter("paxos_limit_refusals_total",
         "Requests from this node's clients that were rejected because of a limit. See the table of \
-         limits in the client guide.").by(&["limit"]);
+         limits in the manual.").by(&["limit"]);
     HELD_REQUESTS = counter("paxos_held_requests_total",
         "Requests that had to wait before the node could start them. A request is counted again if \
          its reason changes. See the table of reasons in the node's design documentation.").by(&["reason"]);

@@ -16,7 +16,7 @@ use crate::discovery::facts::{Data, Facts};
 use crate::error::{Error, Kind};
 use crate::remote::diagnosis;
 
-const GUIDE: &str = "\"A node does not start\" in deploy/OPERATIONS.md";
+const GUIDE: &str = "\"A node does not start\" in deploy/manual/troubleshooting.md";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartFailure {

@@ -71,7 +71,7 @@ pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<Pr
                 "if their data is lost or corrupt and you cannot put it back, run ",
                 Command::from(Verb::StopAll),
                 ". Then `recover` starts a new cluster from the data that remains on all disks: \
-                 see deploy/operations/recover.md"
+                 see deploy/manual/recover.md"
             ),
         )
     })
@@ -122,7 +122,7 @@ fn has_orphaned_boot_entry(facts: &AllFacts) -> bool {
 fn remedy(facts: &AllFacts) -> String {
     format!(
         "if the data is on disks that are not mounted, mount them. Otherwise {} restores it from a \
-         backup: see \"Backup and restore\" in deploy/OPERATIONS.md. If there is no backup, \
+         backup: see deploy/manual/backups.md. If there is no backup, \
          `destroy` removes what is left of the cluster",
         restore_command(facts)
     )

@@ -56,7 +56,7 @@ impl View<'_> {
             ),
             "do not stop them yet. If the directories were only moved or unmounted, put them back. \
              Otherwise save the data now by running `paxosctl export redis://HOST` against an \
-             empty Redis, and then see deploy/operations/recover.md",
+             empty Redis, and then see deploy/manual/recover.md",
         ));
         findings
     }
@@ -133,14 +133,14 @@ impl View<'_> {
         if self.readable_voter_count() < self.configuration.voters().count() {
             return problem.advise(
                 "start the other nodes, which may have these slots. If they cannot start, see \
-                 deploy/operations/recover.md",
+                 deploy/manual/recover.md",
             );
         }
         problem.advise(message!(
             "run ",
             Command::from(Verb::StopAll),
             ". Then `recover` merges what is left on all disks, and reports what is actually lost: \
-             see deploy/operations/recover.md"
+             see deploy/manual/recover.md"
         ))
     }
 

@@ -12,7 +12,7 @@ use super::view::View;
 use super::{Row, State};
 use crate::sample::{Failure, ServiceSample};
 
-const RECOVERY_GUIDE: &str = "deploy/operations/recover.md";
+const RECOVERY_GUIDE: &str = "deploy/manual/recover.md";
 
 /// A host of any role whose status could not be read.
 struct Unread<'a> {
@@ -197,7 +197,7 @@ fn service_problem(host: &Unread<'_>, service: &ServiceSample) -> Option<Problem
         (Failure::Unreachable(_), Role::Monitor) => {
             problem(format!("{name} does not respond to ssh")).advise(
                 "check its power and network. If the host is permanently lost, see \
-                 deploy/operations/replace-monitor.md",
+                 deploy/manual/monitoring.md#replace-the-monitor",
             )
         }
         (Failure::Unreachable(_), Role::Gateway) => {

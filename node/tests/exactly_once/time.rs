@@ -316,7 +316,7 @@ pub(crate) fn an_idle_cluster_expires_its_keys() {
     cluster.assert_equal();
 }
 
-/// `EXPIREAT` is as precise as `node/clients/locks.md` documents. A key expires when the clocks of
+/// `EXPIREAT` is as precise as `deploy/manual/queues-and-locks.md` documents. A key expires when the clocks of
 /// a quorum have reached its deadline, not when the first clock has. A leaderless period does not
 /// delay the expiry.
 #[test]

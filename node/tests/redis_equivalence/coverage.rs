@@ -173,7 +173,7 @@ fn manual_lists_the_omissions() {
         let (first, rest) = omission.reason.split_at(1);
         writeln!(table, "| {names} | {}{rest} |", first.to_uppercase()).unwrap();
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/differences.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/manual/redis.md");
     let manual = std::fs::read_to_string(path).unwrap();
     let current = format!("{}{table}", manual.split_once(HEADER).expect("the table exists").0);
     if std::env::var_os("FORMATS").is_some_and(|value| value == "write") {

@@ -13,8 +13,8 @@ const DIRECTORIES: [&str; 6] = ["", "ctl/xtask", "deploy", "monitoring", "node",
 
 /// Multi-page guides: the index file and the directory of its pages.
 const INDEXES: [(&str, &str); 3] = [
-    ("deploy/OPERATIONS.md", "deploy/operations"),
-    ("node/CLIENTS.md", "node/clients"),
+    ("deploy/manual/README.md", "deploy/manual"),
+    ("deploy/manual/README.md", "deploy/manual/reference"),
     ("node/DESIGN.md", "node/design"),
 ];
 
@@ -196,26 +196,14 @@ fn messages_name_existing_commands() {
     assert!(wrong.is_empty(), "these paxosctl commands are mentioned but do not exist: {wrong:?}");
 }
 
-/// A guide's script that creates a cluster must use commands that `quickstart.rs` runs, in the same
-/// order.
+/// `scenarios/first_cluster.rs` runs the commands of this page.
 #[test]
-fn scripts_that_create_a_cluster_are_tested_in_their_order() {
-    let test = std::fs::read_to_string(checkout().join("ctl/e2e/tests/full/quickstart.rs"));
-    let test = test.expect("read quickstart.rs");
-    let creates =
-        |script: &Vec<String>| script.iter().any(|line| line.starts_with("paxosctl init"));
-    let guides = Guide::all();
-    let scripts: Vec<Vec<String>> =
-        guides.iter().flat_map(Guide::scripts).filter(creates).collect();
-    assert!(!scripts.is_empty(), "no guide has such a script");
-    for script in scripts {
-        let mut from = 0;
-        for arguments in script.iter().filter_map(|line| line.strip_prefix("paxosctl ")) {
-            let verb = arguments.split_whitespace().next().expect("a command has a verb");
-            let place = test[from..].find(&format!("[\"{verb}\""));
-            from += place.unwrap_or_else(|| panic!("quickstart.rs does not run `{verb}` there"));
-        }
-    }
+fn only_the_start_page_creates_a_cluster() {
+    let creates = |guide: &Guide| {
+        guide.scripts().flatten().any(|command| command.starts_with("paxosctl init"))
+    };
+    let pages = Vec::from_iter(Guide::all().into_iter().filter(creates).map(|guide| guide.path));
+    assert_eq!(pages, [checkout().join("deploy/manual/start.md")]);
 }
 
 /// Returns whether a shell command has a password in an argument or in an assignment. Other accounts
@@ -346,6 +334,25 @@ fn actionlint_accepts_all_workflows() {
     crate::lab_harness::CommandOutput::of(command.output().unwrap()).expect(0);
 }
 
+/// Covers the paths that messages, alerts and comments name.
+#[test]
+fn messages_name_existing_pages_of_the_manual() {
+    let places = ["config", "ctl", "deploy", "hosts", "monitoring", "node"];
+    let mut seen = 0;
+    for text in places.iter().flat_map(|place| read_all_files(&checkout().join(place))) {
+        for rest in text.split("deploy/manual/").skip(1) {
+            let is_part = |c: char| c.is_ascii_alphanumeric() || "-./#".contains(c);
+            let target = rest.split(|c| !is_part(c)).next().unwrap().trim_end_matches('.');
+            let (page, anchor) = target.split_once('#').unwrap_or((target, ""));
+            let page = checkout().join("deploy/manual").join(page);
+            assert!(page.exists(), "{target}");
+            assert!(anchor.is_empty() || Guide::read(page).anchors().contains(anchor), "{target}");
+            seen += 1;
+        }
+    }
+    assert!(seen > 20, "only {seen} paths were found");
+}
+
 #[test]
 fn links_point_to_existing_files_and_sections() {
     let mut seen = 0;
@@ -426,7 +433,8 @@ fn indexes_list_all_their_pages() {
     for (index, directory) in INDEXES {
         let links = Guide::read(checkout().join(index)).links();
         for page in Guide::in_dir(directory) {
-            let is_listed = links.iter().any(|(file, _)| *file == page.path);
+            let is_listed =
+                page.path.ends_with(index) || links.iter().any(|(file, _)| *file == page.path);
             assert!(is_listed, "{index} does not list {}", page.path.display());
         }
     }

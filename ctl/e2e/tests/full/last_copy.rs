@@ -87,7 +87,7 @@ async fn cluster_status(cluster: &TestCluster) -> ClusterStatus {
 
 /// Returns the arguments of the guide's command that starts with `paxosctl VERB`.
 fn command_of_guide(verb: &str) -> String {
-    let guide = fs::read_to_string(checkout().join("deploy/operations/last-copy.md")).unwrap();
+    let guide = fs::read_to_string(checkout().join("deploy/manual/recover.md")).unwrap();
     let mut commands = guide.lines().filter_map(|line| line.strip_prefix("paxosctl "));
     let command = commands.find(|command| command.starts_with(verb)).expect(verb);
     command.split(" #").next().unwrap().trim().replace('\'', "")

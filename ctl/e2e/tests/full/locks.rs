@@ -1,4 +1,4 @@
-//! Tests the locking recipe in `node/clients/locks.md`. A TTL alone does not guarantee mutual
+//! Tests the locking recipe in `deploy/manual/queues-and-locks.md`. A TTL alone does not guarantee mutual
 //! exclusion: the holder may be paused until the lock expires, and then continue as if it still
 //! held it. Each holder therefore also gets a fencing token when it acquires the lock. The
 //! protected resource remembers the highest token it has seen and rejects lower tokens (PITFALLS

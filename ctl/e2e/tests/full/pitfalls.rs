@@ -24,17 +24,6 @@ fn every_guarantee_has_a_test() {
 }
 
 #[test]
-fn every_security_guarantee_has_a_test() {
-    let repository = Repository::new();
-    let text = repository.read("deploy/SECURITY.md");
-    let (_, promises) = text.split_once("| promise | tests |").expect("a table of guarantees");
-    let promises = promises.split("\n## ").next().expect("a first part");
-    for row in rows(promises, "| promise") {
-        repository.assert_references_exist(cells(row)[1], row);
-    }
-}
-
-#[test]
 fn each_wait_in_the_design_names_a_test() {
     let repository = Repository::new();
     let design = repository.read("node/design/threads.md");

@@ -95,7 +95,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     let healthy = ["status", "--wait", "healthy", "--timeout", "300s"];
     site.ctl(inventory, &healthy).expect(0).prints("can lose 1 node");
 
-    // Run the client commands from the operations guide.
+    // Run the client commands from the manual.
     run_guide_examples(&site, &password);
 
     // A Redis client can connect to any node.
@@ -198,11 +198,11 @@ fn fingerprints(lab: &Lab) -> Vec<String> {
     found
 }
 
-/// Runs the first client commands from the operations guide: the `redis-cli` line, then the Python
+/// Runs the first client commands from the manual: the `redis-cli` line, then the Python
 /// snippet.
 fn run_guide_examples(site: &Site, password: &str) {
     let guide =
-        fs::read_to_string(checkout().join("deploy/operations/start-a-cluster.md")).unwrap();
+        fs::read_to_string(checkout().join("deploy/manual/connect.md")).unwrap();
     let guide = guide.replace("PASSWORD", password);
     let guide = guide.replace("mine.ca.pem", site.path("mine.ca.pem").to_str().unwrap());
     let guide = guide.replace("10.0.0.11", &site.address("n1"));

@@ -13,6 +13,7 @@ mod diagnosis;
 mod divergent_releases;
 mod failed_starts;
 mod failover_dropped;
+mod first_cluster;
 mod history;
 mod hostile_hosts;
 mod interrupted;

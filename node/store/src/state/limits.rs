@@ -3,7 +3,7 @@
 //! settings differ.
 //!
 //! A request does not calculate its needs in advance. It runs with a [`Budget`], and is rolled back
-//! if it exceeds a limit. `node/clients/limits.md` lists all limits.
+//! if it exceeds a limit. `deploy/manual/limits.md` lists all limits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use rules::rule;

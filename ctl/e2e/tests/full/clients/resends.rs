@@ -1,6 +1,6 @@
 //! Counts how many times a client library sends the same write when the connection always closes
 //! before the reply (PITFALLS 82). A relay between client and node counts the commands.
-//! `node/clients/errors.md` lists the counts for several versions of each library; these tests
+//! `deploy/manual/errors.md` lists the counts for several versions of each library; these tests
 //! check the installed version.
 
 use std::io::{Read, Write};
@@ -55,7 +55,7 @@ impl Relayed {
     }
 
     /// Checks that the number of times the client library sent its write matches the table in
-    /// `node/clients/errors.md`. Call this after the client has stopped retrying.
+    /// `deploy/manual/errors.md`. Call this after the client has stopped retrying.
     async fn check(&self, name: &str, version: &str) {
         let sent = self.arrived.load(Ordering::SeqCst);
         assert!(sent > 0, "{name} gave up before it sent its write");
@@ -64,16 +64,16 @@ impl Relayed {
         let done = counter(&mut ours, KEY).await;
         assert_eq!(done, i64::from(sent), "{name}: the node must execute each write that arrives");
         show(&format!("{name} {version} sends a write without a reply {sent} times"));
-        let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/clients/errors.md");
+        let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/manual/errors.md");
         let guide = std::fs::read_to_string(guide).unwrap();
         let head = format!("| {name} | ");
         let rows: Vec<&str> = guide.lines().filter_map(|line| line.strip_prefix(&head)).collect();
-        assert!(!rows.is_empty(), "node/clients/errors.md does not list {name}");
-        // If `node/clients/errors.md` does not list the installed version of the library, only
+        assert!(!rows.is_empty(), "deploy/manual/errors.md does not list {name}");
+        // If `deploy/manual/errors.md` does not list the installed version of the library, only
         // print a message.
         match rows.iter().find_map(|row| row.strip_prefix(&format!("{version} | "))) {
-            Some(told) => assert_eq!(told, format!("{sent} |"), "node/clients/errors.md: {name}"),
-            None => show(&format!("node/clients/errors.md lists only other versions of {name}")),
+            Some(told) => assert_eq!(told, format!("{sent} |"), "deploy/manual/errors.md: {name}"),
+            None => show(&format!("deploy/manual/errors.md lists only other versions of {name}")),
         }
     }
 

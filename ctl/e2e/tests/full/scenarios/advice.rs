@@ -137,7 +137,7 @@ const STATES: &[State] = &[
             for host in ["n2", "n3"] {
                 it.system.site().lab.power_off(host).unwrap();
             }
-            let words = ["Only if a majority is permanently lost", "operations/recover.md"];
+            let words = ["Only if a majority is permanently lost", "manual/recover.md"];
             it.system.site().until_status_shows(&it.system.releases.inventory, 5, &words);
             let output = it.system.ctl("status");
             assert_eq!(output.stdout.matches("hint: ").count(), 1, "{output:?}");

@@ -1,5 +1,5 @@
 //! Tests the scheduled backups that hosts send, with a real restic, Prometheus and Alertmanager.
-//! The `[backup]` table and the restore commands are taken from the operations guide.
+//! The `[backup]` table and the restore commands are taken from the manual.
 
 mod long_runs;
 
@@ -98,7 +98,7 @@ impl<'a> Operator<'a> {
     }
 
     fn enables_backups(&self, create_repository: &str) {
-        let (table, nodes) = (guide_code_block("[backup]"), self.nodes());
+        let (table, nodes) = (guide_backup_table(), self.nodes());
         self.write_table(&table.replace("\"restic\"", "\"rustic\""));
         self.sh("! paxosctl check").expect(0).prints("cannot run rustic");
         self.sh("paxosctl status").prints("no host is sending backups");
@@ -145,7 +145,7 @@ impl<'a> Operator<'a> {
                 format!("! grep -r '{PASSWORD}' /opt/paxos && rm -rf /opt/paxos /var/lib/paxos");
             self.site.lab.output(host, &wipe).unwrap();
         }
-        self.write_table(&guide_code_block("[backup]"));
+        self.write_table(&guide_backup_table());
         // After `destroy`, the hosts count as new, so `up` needs no override. Then put back the
         // `.created` record that `destroy` deleted, to simulate hosts that were lost rather than
         // destroyed.
@@ -237,11 +237,18 @@ impl<'a> Operator<'a> {
     }
 }
 
-/// Returns the code block in the operations guide that contains `mark`.
+/// Returns the code block in the manual that contains `mark`.
 fn guide_code_block(mark: &str) -> String {
-    let guide = fs::read_to_string(checkout().join("deploy/operations/backups.md")).unwrap();
+    let read = |page| fs::read_to_string(checkout().join("deploy/manual").join(page)).unwrap();
+    let guide = read("start.md") + &read("backups.md");
     let block = guide.split("```").skip(1).step_by(2).find(|block| block.contains(mark));
     block.expect(mark).split_once('\n').unwrap().1.to_owned()
+}
+
+/// Returns the manual's `[backup]` table, which is the last one in its code block.
+fn guide_backup_table() -> String {
+    let block = guide_code_block("[backup]");
+    block[block.find("[backup]").unwrap()..].to_owned()
 }
 
 fn quietly(mut command: Command) -> ChildProcess {

@@ -93,7 +93,7 @@ fn snapshot_under_load(site: &Site) -> u64 {
 
 /// Returns the arguments of the commands in the guide's section about volume snapshots.
 fn guide_commands() -> Vec<String> {
-    let guide = std::fs::read_to_string(checkout().join("deploy/operations/recover.md")).unwrap();
+    let guide = std::fs::read_to_string(checkout().join("deploy/manual/recover.md")).unwrap();
     let (_, section) =
         guide.split_once("## All hosts were restored from volume snapshots").unwrap();
     let block = section.split("```").nth(1).unwrap();

@@ -118,7 +118,7 @@ fn deploy_gateways(system: &System) {
 
 /// Starts a gateway with the unit file from the manual.
 fn start_standalone_gateway(system: &System) {
-    let manual = include_str!("../../../../../../node/clients/standalone-gateway.md");
+    let manual = include_str!("../../../../../../deploy/manual/gateway.md");
     let unit = manual.split_once("```ini\n").unwrap().1.split_once("```").unwrap().0;
     let example = unit.lines().find(|line| line.starts_with("ExecStart=")).unwrap();
     let node = system.site().address("n1");
