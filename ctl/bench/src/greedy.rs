@@ -2,8 +2,6 @@
 //! the protocol allows, or does not read its replies.
 
 use std::io::{ErrorKind, Result};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
@@ -18,11 +16,9 @@ use workload::latencies::Latencies;
 pub struct Greedy {
     pub name: &'static str,
     connections: usize,
-    /// Per-node memory limit in MiB. `None` means all of this machine's memory.
-    pub node_mib: Option<u64>,
     behavior: Behavior,
     /// Whether the greedy clients connect to a follower instead of the leader.
-    pub at_follower: bool,
+    at_follower: bool,
     /// Number of keys that expire simultaneously at the start of the measurement.
     expiring: usize,
 }
@@ -117,9 +113,8 @@ pub const KINDS: [Greedy; 28] = [
     })),
     at_follower(non_reading_clients("at a follower: 4 000 x GET of 1 MB, not read", 1)),
     Greedy {
-        name: "256 MiB: 120 clients reconnect; unread, unfinished, SET of 5 MB",
+        name: "120 clients reconnect; unread, unfinished, SET of 5 MB",
         connections: 120,
-        node_mib: Some(256),
         behavior: Behavior::Reconnects(|| {
             let set = command(&["SET", "large", &"v".repeat(5 << 20)]);
             vec![
@@ -147,7 +142,6 @@ const fn reading_clients(
     Greedy {
         name,
         connections,
-        node_mib: None,
         behavior: Behavior::Reads(request),
         at_follower: false,
         expiring: 0,
@@ -159,7 +153,6 @@ const fn non_reading_clients(name: &'static str, connections: usize) -> Greedy {
     Greedy {
         name,
         connections,
-        node_mib: None,
         behavior: Behavior::ReadsNothing(request),
         at_follower: false,
         expiring: 0,
@@ -170,7 +163,7 @@ fn key(number: usize) -> String {
     format!("greedy:{number:06}")
 }
 
-pub(crate) fn command(words: &[&str]) -> Vec<u8> {
+fn command(words: &[&str]) -> Vec<u8> {
     let mut out = BytesMut::new();
     resp::encode(&mut out, words);
     out.into()
@@ -195,16 +188,6 @@ fn multi_key_command(name: &str, count: usize, value: Option<&str>) -> Vec<u8> {
     command(&std::iter::once(name).chain(arguments).collect::<Vec<_>>())
 }
 
-#[derive(Clone, Debug)]
-pub struct Measurement {
-    /// Latencies of the normal client's `GET`s.
-    pub latencies: Latencies,
-    /// Highest `SET` latency seen by a second normal client.
-    pub slowest_write: Duration,
-    /// Number of greedy requests that received all their replies.
-    pub requests: u64,
-}
-
 /// Delay between requests of the normal client.
 const PAUSE: Duration = Duration::from_millis(1);
 /// How long a reconnecting client keeps each connection open.
@@ -213,14 +196,14 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The final reply to every request, which comes from the `ECHO` that [`with_end_marker`] appends.
 const END: &str = "end-of-greed\r\n";
 
-/// Runs the greedy clients while measuring a normal client that is connected to the leader.
-/// `leader` and `follower` are client addresses.
+/// Runs the greedy clients while two normal clients read and write at the leader. Returns the
+/// reader's latencies. `leader` and `follower` are client addresses.
 pub fn measure(
     greedy: Greedy,
     leader: &str,
     follower: &str,
     duration: Duration,
-) -> Result<Measurement> {
+) -> Result<Latencies> {
     let address = if greedy.at_follower { follower } else { leader };
     // All greedy clients share one background thread. With one thread each, they would compete with
     // the normal client for the CPU and inflate its latencies.
@@ -231,24 +214,19 @@ pub fn measure(
     let greedy_requests = greedy.behavior.requests();
     let mut writer = this_thread.block_on(Client::connect(leader))?;
     this_thread.block_on(let_keys_expire(&mut normal, greedy.expiring))?;
-    let requests = Arc::new(AtomicU64::new(0));
     let connect = |_| greedy_thread.block_on(Client::connect(address));
     let clients = (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()?;
     for (client, request) in clients.into_iter().zip(greedy_requests.into_iter().cycle()) {
         // The node may disconnect a greedy client. That does not abort the measurement.
-        greedy_thread.spawn(client.run_greedy(request, greedy.behavior, Arc::clone(&requests)));
+        greedy_thread.spawn(client.run_greedy(request, greedy.behavior));
     }
-    let (latencies, writes) = this_thread.block_on(async {
+    let (reads, _writes) = this_thread.block_on(async {
         tokio::try_join!(
             normal.measure_latencies(&["GET", "innocent"], duration),
             writer.measure_latencies(&["SET", "innocent", "v"], duration)
         )
     })?;
-    Ok(Measurement {
-        latencies,
-        slowest_write: writes.percentile(100.0),
-        requests: requests.load(Relaxed),
-    })
+    Ok(reads)
 }
 
 /// Writes `count` keys with the same expiration time, and waits until that time.
@@ -282,38 +260,29 @@ fn setup_request() -> Vec<u8> {
 }
 
 /// Appends an `ECHO` to a pipelined request, so that the echoed text marks the end of its replies.
-pub(crate) fn with_end_marker(request: Vec<u8>) -> Vec<u8> {
+fn with_end_marker(request: Vec<u8>) -> Vec<u8> {
     [request, command(&["ECHO", END.trim_end()])].concat()
 }
 
 /// A connection that discards its replies.
-pub(crate) struct Client {
+struct Client {
     stream: TcpStream,
     input: Vec<u8>,
 }
 
 impl Client {
-    pub(crate) async fn connect(address: &str) -> Result<Client> {
+    async fn connect(address: &str) -> Result<Client> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Client { stream, input: vec![0; 64 << 10] })
     }
 
-    /// Runs a greedy client, counting completed requests in `completed`. Returns only if the
-    /// connection fails.
-    async fn run_greedy(
-        mut self,
-        request: Bytes,
-        behavior: Behavior,
-        completed: Arc<AtomicU64>,
-    ) -> Result<()> {
+    /// Runs a greedy client. Returns only if the connection fails.
+    async fn run_greedy(mut self, request: Bytes, behavior: Behavior) -> Result<()> {
         let address = self.stream.peer_addr()?;
         loop {
             match behavior {
-                Behavior::Reads(_) => {
-                    self.round_trip(&request).await?;
-                    completed.fetch_add(1, Relaxed);
-                }
+                Behavior::Reads(_) => self.round_trip(&request).await?,
                 Behavior::ReadsNothing(_) => {
                     self.stream.write_all(&request).await?;
                     return std::future::pending().await;
@@ -344,7 +313,7 @@ impl Client {
     }
 
     /// Sends a request, and reads until all its replies have arrived.
-    pub(crate) async fn round_trip(&mut self, request: &[u8]) -> Result<()> {
+    async fn round_trip(&mut self, request: &[u8]) -> Result<()> {
         let (mut reader, mut writer) = self.stream.split();
         let read_replies = async {
             let mut tail = Vec::new();

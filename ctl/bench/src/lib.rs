@@ -1,8 +1,8 @@
-//! Benchmark clients and emulators for `xtask`.
+//! Benchmark clients and emulators for `xtask` and the end-to-end tests.
 //!
 //! [`cases`] is the table of loads that `cargo xtask bench` measures, and [`generator`] sends them.
-//! [`cloud`] emulates network disks and zones. [`greedy`] measures how much one client can slow
-//! down the others. [`relay`] adds network latency between nodes, without root.
+//! [`cloud`] emulates network disks and zones. [`greedy`] has clients that try to starve the
+//! others. [`relay`] adds network latency between nodes, without root.
 
 mod bullmq;
 pub mod cases;

@@ -1,5 +1,4 @@
-//! Prepares local clusters for `run`, `cargo xtask bench`, `cargo xtask greedy` and
-//! `xtask compose`.
+//! Prepares local clusters for `run`, `cargo xtask bench` and `xtask compose`.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -2,10 +2,10 @@
 
 #![expect(unreachable_pub, reason = "`pub` marks the functions that other modules may call")]
 
+#[expect(dead_code, reason = "`paxosctl_gateway` and `peak_bytes` have no callers")]
 mod bench;
 mod compose;
 mod dist;
-mod greedy;
 mod lab;
 mod load;
 mod suites;
@@ -44,7 +44,6 @@ enum Tool {
     #[command(subcommand)]
     Lab(lab::Action),
     Bench(bench::Args),
-    Greedy(greedy::Args),
     Dist(dist::Args),
     /// Count lines of Rust code, excluding comments and tests.
     Lines {
@@ -72,7 +71,6 @@ impl Tool {
             }),
             Tool::Lab(action) => Job::new(Unsupported, AfterStep, lab::run(action, context)),
             Tool::Bench(args) => Job::new(Unsupported, Immediate, bench::run(args, context)),
-            Tool::Greedy(args) => Job::new(Unsupported, Immediate, greedy::run(args, context)),
             Tool::Compose(args) => Job::new(Unsupported, Immediate, compose::run(args, context)),
             Tool::Load(args) => Job::new(Unsupported, Cooperative, load::run(args, context)),
         }

@@ -44,7 +44,6 @@ const CRATES: [(&str, &str, &[&str]); 27] = [
             "bench",
             "lab",
             "deploy",
-            "monitoring",
             "hosts",
             "config",
             "workload",

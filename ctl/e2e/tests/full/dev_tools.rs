@@ -15,7 +15,7 @@ pub(crate) fn xtask(args: &[&str]) -> CommandOutput {
 
 #[test]
 fn tools_for_developers_are_not_shipped() {
-    for tool in ["lab", "load", "greedy", "compose", "dist", "nemesis"] {
+    for tool in ["lab", "load", "compose", "dist", "nemesis"] {
         xtask(&[tool, "--help"]).expect(0).never_prints("--inventory");
         paxosctl(&[tool, "--help"]).expect(2);
         paxosctl(&["dev", tool, "--help"]).expect(2);

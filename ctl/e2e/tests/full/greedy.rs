@@ -1,5 +1,5 @@
 //! Tests a real cluster with greedy clients, which either request as much as the protocol allows or
-//! never read their replies. `cargo xtask greedy` measures how long they make other clients wait.
+//! never read their replies.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ mod long_runs {
             let seen = measured.await.unwrap();
             let seen = seen.unwrap_or_else(|error| panic!("alongside {}: {error}", kind.name));
             assert!(
-                !seen.latencies.percentile(100.0).is_zero(),
+                !seen.percentile(100.0).is_zero(),
                 "a normal client was not served: {}",
                 kind.name
             );

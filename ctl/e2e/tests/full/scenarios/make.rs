@@ -84,7 +84,7 @@ fn bad_servers_and_taken_ports_get_one_clear_line() {
 }
 
 #[test]
-fn bench_and_greedy_show_their_numbers() {
+fn bench_shows_its_numbers() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, port) = (dir.path().to_str().unwrap(), free_base_port().to_string());
     let place = ["--dir", dir, "--base-port", &port, "--binary", node_binary().to_str().unwrap()];
@@ -93,10 +93,6 @@ fn bench_and_greedy_show_their_numbers() {
         ["--duration=300ms", "--rounds=1", "--only=1 writer", "--config", LONG_TIMEOUTS_PRESET];
     let made = documented_xtask("cargo xtask bench", &[&short[..], &place].concat());
     made.expect(0).prints("1 writer").prints("operations/s");
-    std::fs::remove_dir_all(dir).unwrap();
-    let short = ["--duration=500ms", "--only=no greedy clients"];
-    let made = documented_xtask("cargo xtask greedy", &[&short[..], &place].concat()).expect(0);
-    made.prints("no greedy clients").prints("heartbeat late ms");
 }
 
 /// Runs the lab commands from the guides, with a name and directories that no other lab uses.
