@@ -4,7 +4,6 @@
 //! Each module imports only modules listed after it:
 //!
 //! - [`verification`]: load generation, fault injection and consistency checks.
-//! - [`migration`]: `import` and `export`.
 //! - [`cluster`]: the inventory, host selection, and connections to the hosts.
 //! - [`local`]: clusters on this machine.
 //! - [`job`]: runs one invocation of a command, and holds its [`job::Context`].
@@ -17,6 +16,5 @@ pub mod error;
 pub mod files;
 pub mod job;
 pub mod local;
-pub mod migration;
 pub mod ui;
 pub mod verification;

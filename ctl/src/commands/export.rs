@@ -1,6 +1,6 @@
 //! The options of `paxosctl export`. The implementation is in `migrate.rs`.
 
-use crate::migration::{BlockSource, Side};
+use migration::{BlockSource, Side};
 
 use super::migrate::{self, Migration, Options};
 use crate::error::Result;

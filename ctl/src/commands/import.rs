@@ -1,6 +1,6 @@
 //! The options of `paxosctl import`. The implementation is in `migrate.rs`.
 
-use crate::migration::{BlockSource, Conflict, Side};
+use migration::{BlockSource, Conflict, Side};
 
 use super::migrate::{self, Migration, Options};
 use crate::error::Result;

@@ -13,11 +13,11 @@ use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::migration::{
-    self, AcceptedLosses, BlockSource, Conflict, Endpoint, ExistingKeys, Finding, Level, Operator,
-    Plan, Side, Summary,
-};
 use api::format::{pluralize, sanitize_text};
+use migration::{
+    AcceptedLosses, BlockSource, Conflict, Endpoint, ExistingKeys, Finding, Level, Operator, Plan,
+    Side, Summary,
+};
 use serde_json::json;
 
 use self::operator::Terminal;

@@ -9,7 +9,7 @@ use crate::make_target::checkout;
 use crate::sources::{Package, Source};
 
 /// Each crate's directory and name, and the crates that it may depend on outside of tests.
-const CRATES: [(&str, &str, &[&str]); 27] = [
+const CRATES: [(&str, &str, &[&str]); 28] = [
     (
         "ctl",
         "ctl",
@@ -22,9 +22,10 @@ const CRATES: [(&str, &str, &[&str]); 27] = [
             "config",
             "workload",
             "redis-client",
-            "resp",
+            "migration",
         ],
     ),
+    ("ctl/migration", "migration", &["api", "redis-client", "resp"]),
     ("node/redis-client", "redis-client", &[]),
     ("node/gateway", "gateway", &["gateway-core", "certificate", "monitoring"]),
     ("node/gateway/core", "gateway-core", &["resp", "rules"]),
@@ -38,17 +39,7 @@ const CRATES: [(&str, &str, &[&str]); 27] = [
     (
         "ctl/xtask",
         "xtask",
-        &[
-            "api",
-            "ctl",
-            "bench",
-            "lab",
-            "deploy",
-            "hosts",
-            "config",
-            "workload",
-            "redis-client",
-        ],
+        &["api", "ctl", "bench", "lab", "deploy", "hosts", "config", "workload", "redis-client"],
     ),
     ("ctl/bench", "bench", &["workload", "redis-client"]),
     ("hosts/lab", "lab", &["hosts", "config"]),

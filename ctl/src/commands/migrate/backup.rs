@@ -8,6 +8,9 @@ use std::time::Duration;
 use api::format::{pluralize, printable, sanitize_text};
 use deploy::artifacts::release::default_binary;
 use hosts::Inventory;
+use migration::{
+    Conflict, Effect, Endpoint, ExistingKeys, Operator, Plan, Recovered, Recovery, Side, Summary,
+};
 use serde_json::{Value, json};
 
 use super::operator::Terminal;
@@ -18,10 +21,6 @@ use crate::commands::status::StatusReader;
 use crate::error::{Error, Result};
 use crate::job::Context;
 use crate::local::{LocalCluster, Spec, ports};
-use crate::migration::{
-    self, Conflict, Effect, Endpoint, ExistingKeys, Operator, Plan, Recovered, Recovery, Side,
-    Summary,
-};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The private node's ports are below those that Linux uses for outgoing connections.

@@ -1,8 +1,8 @@
 //! Error messages and hints for each way in which a migration can fail.
 
-use crate::migration::{Error as Failure, Plan, Side};
 use api::format::{pluralize, sanitize_text};
 use deploy::artifacts::certificates::HandshakeFailure;
+use migration::{Error as Failure, Plan, Side};
 use redis_client::ConnectionError;
 
 use crate::cluster::auth;

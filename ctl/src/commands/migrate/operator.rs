@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
-use crate::migration::{Event, Operator};
 use api::format::{pluralize, sanitize_text, sanitize_word};
 use futures_util::future::LocalBoxFuture;
+use migration::{Event, Operator};
 
 use crate::error::Error;
 use crate::job::Context;

@@ -3,9 +3,9 @@
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use crate::migration::Endpoint;
 use deploy::artifacts::certificates::ExternalTls;
 use deploy::remote::ssh::quote;
+use migration::Endpoint;
 
 use crate::cluster::discovery;
 use crate::error::{Error, Result};

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use ctl::migration::{self, Error, ExistingKeys, Level, Summary};
+use migration::{Error, ExistingKeys, Level, Summary};
 use test_support::wait::blocking::eventually;
 
 use super::races::{Pair, Script};

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::pin::Pin;
 use std::process::Command;
 
-use ctl::migration::{self, BlockSource, Error, Event, Operator};
+use migration::{BlockSource, Error, Event, Operator};
 use tokio::sync::Notify;
 
 use super::races::{Pair, Script};

@@ -1,6 +1,6 @@
 //! Tests that a migration which would silently lose data, or bring back deleted data, is rejected.
 
-use ctl::migration::Error;
+use migration::Error;
 
 use super::races::Pair;
 use super::servers::{Cluster, INSTALLED, Redis};

@@ -4,9 +4,8 @@
 use std::cell::RefCell;
 use std::pin::Pin;
 
-use ctl::migration::{
-    self, AcceptedLosses, BlockSource, Endpoint, Error, Event, ExistingKeys, Operator, Plan,
-    Summary,
+use migration::{
+    AcceptedLosses, BlockSource, Endpoint, Error, Event, ExistingKeys, Operator, Plan, Summary,
 };
 
 use super::servers::{INSTALLED, Redis};

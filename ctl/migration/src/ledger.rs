@@ -5,10 +5,10 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::migration::digest::Digest;
-use crate::migration::error::Unsupported;
-use crate::migration::plan::{Effect, Recovered};
-use crate::migration::server::ServerInfo;
+use crate::digest::Digest;
+use crate::error::Unsupported;
+use crate::plan::{Effect, Recovered};
+use crate::server::ServerInfo;
 
 /// The migration stops retrying a key after this many failures. A change reported by the source
 /// resets the count.

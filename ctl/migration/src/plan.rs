@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use redis_client::Tls;
 
-use crate::migration::error::{Error, Result, Unsupported};
+use crate::error::{Error, Result, Unsupported};
 
 pub struct Plan {
     pub source: Endpoint,

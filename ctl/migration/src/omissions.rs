@@ -2,13 +2,13 @@
 //! same list. An omission that loses data without anyone noticing is an obstacle, unless the
 //! operator has accepted it.
 
-use crate::migration::copier::Copier;
-use crate::migration::error::{Obstacle, Result};
-use crate::migration::functions::LibraryListing;
-use crate::migration::keyspace_events::{self, Comparison, HIDDEN_BY_A, SETTING};
-use crate::migration::plan::Plan;
-use crate::migration::worker::Worker;
-use crate::migration::{idempotency, replies};
+use crate::copier::Copier;
+use crate::error::{Obstacle, Result};
+use crate::functions::LibraryListing;
+use crate::keyspace_events::{self, Comparison, HIDDEN_BY_A, SETTING};
+use crate::plan::Plan;
+use crate::worker::Worker;
+use crate::{idempotency, replies};
 
 /// A Redis-compatible server product.
 struct Product {

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use redis_client::resp::Reply;
 
-use crate::migration::error::{Error, Result, Side, Unsupported};
-use crate::migration::plan::Plan;
-use crate::migration::replies::{self, Parsed, field};
-use crate::migration::server::Server;
-use crate::migration::worker::Worker;
+use crate::error::{Error, Result, Side, Unsupported};
+use crate::plan::Plan;
+use crate::replies::{self, Parsed, field};
+use crate::server::Server;
+use crate::worker::Worker;
 
 /// Each Redis function library's code, by name.
 type Libraries = BTreeMap<String, Bytes>;

@@ -13,19 +13,17 @@ use std::collections::{BTreeSet, HashSet};
 use bytes::Bytes;
 use redis_client::resp::Reply;
 
-use crate::migration::conditions::Conditions;
-use crate::migration::copier::{Copier, Listing};
-use crate::migration::error::{Error, Result, Side};
-use crate::migration::ledger::{Key, Outcome, Task};
-use crate::migration::pipeline::{Pipeline, arg};
-use crate::migration::plan::{
-    Conflict, Effect, Operator, Plan, Recovery, Summary, unless_cancelled,
-};
-use crate::migration::procedure::reject_if_any;
-use crate::migration::server::Server;
-use crate::migration::value::{Content, Value};
-use crate::migration::worker::{CheckedValue, Worker, failed_at_target};
-use crate::migration::{digest::Digest, marker, merge, omissions, reading, replies};
+use crate::conditions::Conditions;
+use crate::copier::{Copier, Listing};
+use crate::error::{Error, Result, Side};
+use crate::ledger::{Key, Outcome, Task};
+use crate::pipeline::{Pipeline, arg};
+use crate::plan::{Conflict, Effect, Operator, Plan, Recovery, Summary, unless_cancelled};
+use crate::procedure::reject_if_any;
+use crate::server::Server;
+use crate::value::{Content, Value};
+use crate::worker::{CheckedValue, Worker, failed_at_target};
+use crate::{digest::Digest, marker, merge, omissions, reading, replies};
 
 const PUBLISH: &[u8] = include_bytes!("recovery/publish.lua");
 const DRAIN: &[u8] = include_bytes!("recovery/drain.lua");

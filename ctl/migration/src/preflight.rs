@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, HashSet};
 
 use redis_client::resp::Reply;
 
-use crate::migration::changes::Feed;
-use crate::migration::conditions::Conditions;
-use crate::migration::copier::{Copier, Listing};
-use crate::migration::error::{Error, Obstacle, Result, Side};
-use crate::migration::functions::{ExtraLibraries, LibraryListing};
-use crate::migration::keyspace_events::{self, Comparison, SETTING};
-use crate::migration::ledger::Task;
-use crate::migration::marker::{self, Marker};
-use crate::migration::plan::{BlockSource, ExistingKeys, Operator, Plan, unless_cancelled};
-use crate::migration::replies::{self, Info};
-use crate::migration::server::Server;
-use crate::migration::worker::Worker;
-use crate::migration::{block, omissions};
+use crate::changes::Feed;
+use crate::conditions::Conditions;
+use crate::copier::{Copier, Listing};
+use crate::error::{Error, Obstacle, Result, Side};
+use crate::functions::{ExtraLibraries, LibraryListing};
+use crate::keyspace_events::{self, Comparison, SETTING};
+use crate::ledger::Task;
+use crate::marker::{self, Marker};
+use crate::plan::{BlockSource, ExistingKeys, Operator, Plan, unless_cancelled};
+use crate::replies::{self, Info};
+use crate::server::Server;
+use crate::worker::Worker;
+use crate::{block, omissions};
 
 /// The memory usage that an empty Paxos cluster reports.
 const EMPTY_CLUSTER_BYTES: u64 = 1 << 20;

@@ -4,16 +4,16 @@
 use futures_util::future::try_join;
 use redis_client::resp::Reply;
 
-use crate::migration::digest::Digest;
-use crate::migration::error::Result;
-use crate::migration::ledger::{Difference, Observation, Outcome, Task};
-use crate::migration::memory;
-use crate::migration::pipeline::Pipeline;
-use crate::migration::plan::{Effect, Plan};
-use crate::migration::reading::{self, Reader};
-use crate::migration::replies::{self, Parsed};
-use crate::migration::server::Server;
-use crate::migration::value::{Content, Scanned, Value};
+use crate::digest::Digest;
+use crate::error::Result;
+use crate::ledger::{Difference, Observation, Outcome, Task};
+use crate::memory;
+use crate::pipeline::Pipeline;
+use crate::plan::{Effect, Plan};
+use crate::reading::{self, Reader};
+use crate::replies::{self, Parsed};
+use crate::server::Server;
+use crate::value::{Content, Scanned, Value};
 
 /// A worker holds about this much data at a time, unless a single key is larger.
 const GROUP_BYTES: usize = 4 << 20;

@@ -4,10 +4,10 @@
 //! The source's flags are added to the target's, which other applications may rely on. This happens
 //! after the last key is copied, so that the copy's own writes publish no additional events.
 
-use crate::migration::error::{Error, Result, Side};
-use crate::migration::plan::{Event, Operator, Plan};
-use crate::migration::server::Server;
-use crate::migration::worker::Worker;
+use crate::error::{Error, Result, Side};
+use crate::plan::{Event, Operator, Plan};
+use crate::server::Server;
+use crate::worker::Worker;
 
 pub(crate) const SETTING: &str = "notify-keyspace-events";
 /// The flags that every supported target knows.

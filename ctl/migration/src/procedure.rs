@@ -4,19 +4,19 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use crate::migration::block::{self, Block};
-use crate::migration::changes::{Changes, Feed};
-use crate::migration::claim::claim_target;
-use crate::migration::conditions::Conditions;
-use crate::migration::copier::{Copier, Listing};
-use crate::migration::error::{Error, Obstacle, Result};
-use crate::migration::functions::{ExtraLibraries, Functions};
-use crate::migration::ledger::{Key, Task};
-use crate::migration::marker::{self, Marker};
-use crate::migration::plan::{
+use crate::block::{self, Block};
+use crate::changes::{Changes, Feed};
+use crate::claim::claim_target;
+use crate::conditions::Conditions;
+use crate::copier::{Copier, Listing};
+use crate::error::{Error, Obstacle, Result};
+use crate::functions::{ExtraLibraries, Functions};
+use crate::ledger::{Key, Task};
+use crate::marker::{self, Marker};
+use crate::plan::{
     BlockSource, Effect, Event, ExistingKeys, Operator, Plan, Summary, unless_cancelled,
 };
-use crate::migration::{keyspace_events, omissions};
+use crate::{keyspace_events, omissions};
 
 /// The delay between rounds. A key that changes many times during this delay is copied only once.
 const ROUND_DELAY: Duration = Duration::from_millis(100);

@@ -1,11 +1,11 @@
 //! Finds the streams that remember IDs from `XADD IDMP` (Redis 8.6). If these IDs are not copied,
 //! the target accepts a producer's retry as a new entry.
 
-use crate::migration::copier::{Copier, batches};
-use crate::migration::error::Result;
-use crate::migration::ledger::Key;
-use crate::migration::pipeline::Pipeline;
-use crate::migration::replies;
+use crate::copier::{Copier, batches};
+use crate::error::Result;
+use crate::ledger::Key;
+use crate::pipeline::Pipeline;
+use crate::replies;
 
 /// Returns one of the source's streams whose IDs are not copied, if there is any.
 pub(crate) async fn find_stream(copier: &mut Copier<'_>) -> Result<Option<Key>> {

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::migration::error::{Error, Obstacle, Result, Side};
-use crate::migration::plan::{BlockSource, Event, Operator, Plan};
-use crate::migration::replies::Parsed;
-use crate::migration::server::Server;
+use crate::error::{Error, Obstacle, Result, Side};
+use crate::plan::{BlockSource, Event, Operator, Plan};
+use crate::replies::Parsed;
+use crate::server::Server;
 
 const REPLICAS: &str = "min-replicas-to-write";
 /// If this setting is 0, Redis ignores [`REPLICAS`].

@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
-use crate::migration::stream::Stream;
-use crate::migration::value::{Content, Element, Scanned, Value};
+use crate::stream::Stream;
+use crate::value::{Content, Element, Scanned, Value};
 
 /// Returns the memory used by an allocation of `bytes`. The Redis and paxos-node allocators round
 /// up to one of four size classes per power of two.

@@ -2,11 +2,11 @@
 //! the first key, before each round, after the final comparison, and in the dry run, so it also
 //! catches an assumption that stops holding midway.
 
-use crate::migration::error::{Error, Result, Side};
-use crate::migration::plan::Plan;
-use crate::migration::replies::{self, Info};
-use crate::migration::server::Server;
-use crate::migration::worker::Worker;
+use crate::error::{Error, Result, Side};
+use crate::plan::Plan;
+use crate::replies::{self, Info};
+use crate::server::Server;
+use crate::worker::Worker;
 
 /// Maximum clock skew between the two sides. Expiry times are copied as absolute timestamps, so
 /// skew changes how long keys live.

@@ -3,12 +3,12 @@
 
 use std::collections::HashSet;
 
-use crate::migration::error::{Error, Result};
-use crate::migration::functions::ExtraLibraries;
-use crate::migration::ledger::Key;
-use crate::migration::marker::Marker;
-use crate::migration::plan::{Event, ExistingKeys, Operator, Plan};
-use crate::migration::worker::Worker;
+use crate::error::{Error, Result};
+use crate::functions::ExtraLibraries;
+use crate::ledger::Key;
+use crate::marker::Marker;
+use crate::plan::{Event, ExistingKeys, Operator, Plan};
+use crate::worker::Worker;
 
 /// Checks that the migration may change the target's keys, and writes the marker key.
 /// `shared_count` is the number of keys that exist on both sides. Returns the function libraries

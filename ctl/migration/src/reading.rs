@@ -5,11 +5,11 @@
 use bytes::Bytes;
 use redis_client::resp::Reply;
 
-use crate::migration::error::Result;
-use crate::migration::pipeline::{Pipeline, arg};
-use crate::migration::replies::{self, Parsed, UNEXPECTED_FORMAT};
-use crate::migration::server::Server;
-use crate::migration::value::{Content, Element, Scanned, Value};
+use crate::error::Result;
+use crate::pipeline::{Pipeline, arg};
+use crate::replies::{self, Parsed, UNEXPECTED_FORMAT};
+use crate::server::Server;
+use crate::value::{Content, Element, Scanned, Value};
 
 /// The desired size of a page, the part of a value that one command reads. A larger page would
 /// delay the server's other clients.

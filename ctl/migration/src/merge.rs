@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use crate::migration::plan::Effect;
-use crate::migration::value::Content;
+use crate::plan::Effect;
+use crate::value::Content;
 
 /// Removes from `old`, a key's value in a backup, the elements that its `current` value has too.
 pub(crate) fn subtract(old: &mut Content, current: &Content) -> Effect {

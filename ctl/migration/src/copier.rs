@@ -8,16 +8,16 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::future::{try_join, try_join_all};
 
-use crate::migration::changes::{Changes, Feed};
-use crate::migration::digest::Digest;
-use crate::migration::error::{Error, Result, Side};
-use crate::migration::ledger::{Key, Ledger, Task};
-use crate::migration::marker::{self, is_marker};
-use crate::migration::pipeline::Pipeline;
-use crate::migration::plan::{Event, ExistingKeys, Operator, Plan};
-use crate::migration::server::Server;
-use crate::migration::worker::Worker;
-use crate::migration::{reading, replies};
+use crate::changes::{Changes, Feed};
+use crate::digest::Digest;
+use crate::error::{Error, Result, Side};
+use crate::ledger::{Key, Ledger, Task};
+use crate::marker::{self, is_marker};
+use crate::pipeline::Pipeline;
+use crate::plan::{Event, ExistingKeys, Operator, Plan};
+use crate::server::Server;
+use crate::worker::Worker;
+use crate::{reading, replies};
 
 /// The number of parallel workers. While one waits for the target's disks, the others can read.
 const WORKERS: usize = 4;

@@ -7,14 +7,13 @@ use std::time::{Duration, SystemTime};
 
 use api::format::sanitize_word;
 use bytes::Bytes;
-use deploy::remote::ssh::quote;
 use redis_client::resp::Reply;
 use redis_client::{Connection, ConnectionError};
 
-use crate::migration::error::{Error, Result, Side};
-use crate::migration::pipeline::{Pipeline, arg};
-use crate::migration::plan::Endpoint;
-use crate::migration::replies::{self, Info, Parsed};
+use crate::error::{Error, Result, Side};
+use crate::pipeline::{Pipeline, arg};
+use crate::plan::Endpoint;
+use crate::replies::{self, Info, Parsed};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The reply timeout. It exceeds the time that a gateway may keep a command waiting for an
@@ -192,7 +191,8 @@ impl<'a> Server<'a> {
         let address = &self.facts.masters[master];
         let mut words = vec!["redis-cli".to_owned()];
         if self.is_unix_socket(address) {
-            words.push(format!("-s {}", quote(address)));
+            let path = shlex::Quoter::new().allow_nul(true).quote(address);
+            words.push(format!("-s {}", path.expect("only NUL bytes cause an error")));
         } else {
             let (host, port) = address.rsplit_once(':').unwrap_or_default();
             let host = sanitize_word(host.trim_matches(['[', ']']));

@@ -3,7 +3,7 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
-use crate::migration::value::{Content, Deadline, Element, Scanned, Value};
+use crate::value::{Content, Deadline, Element, Scanned, Value};
 
 /// Two timestamps are considered equal if they differ by at most this much. Timestamps are
 /// imprecise: Redis reports idle times only as durations, Redis 6 does the same for expiry times,

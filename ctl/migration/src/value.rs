@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use crate::migration::pipeline::{Pipeline, arg};
-use crate::migration::stream::Stream;
+use crate::pipeline::{Pipeline, arg};
+use crate::stream::Stream;
 
 /// Fixed overheads that each key and each element add to [`Size::weight_bytes`], on top of their
 /// length.

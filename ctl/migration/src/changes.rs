@@ -14,10 +14,10 @@ use redis_client::resp::Reply;
 use redis_client::{Connection, ConnectionError, command};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::migration::error::{Error, Result};
-use crate::migration::keyspace_events;
-use crate::migration::replies::{self, Info};
-use crate::migration::server::Server;
+use crate::error::{Error, Result};
+use crate::keyspace_events;
+use crate::replies::{self, Info};
+use crate::server::Server;
 
 /// Interval between probes on a listening connection. Probes detect a dead connection, and prevent
 /// Redis from closing an idle one (its `timeout` setting).

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use redis_client::resp::Reply;
 
 use self::additions::Addition;
-use crate::migration::pipeline::{Pipeline, arg};
-use crate::migration::replies::{self, Parsed, array, field, first, integer, parse, string};
+use crate::pipeline::{Pipeline, arg};
+use crate::replies::{self, Parsed, array, field, first, integer, parse, string};
 
 const PENDING_PER_PAGE: usize = 1_000;
 /// The default of both settings for `XADD IDMP`. A cluster reports them only if a stream uses them.

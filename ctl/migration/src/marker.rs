@@ -7,11 +7,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, RandomState};
 
 use redis_client::resp::Reply;
 
-use crate::migration::error::{Error, Obstacle, Result, Side};
-use crate::migration::ledger::Key;
-use crate::migration::plan::Plan;
-use crate::migration::replies;
-use crate::migration::server::Server;
+use crate::error::{Error, Obstacle, Result, Side};
+use crate::ledger::Key;
+use crate::plan::Plan;
+use crate::replies;
+use crate::server::Server;
 
 /// The prefix of every marker key.
 const NAME: &str = "paxosctl:move";
