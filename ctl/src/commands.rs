@@ -7,7 +7,6 @@ pub mod backup;
 pub mod bench;
 pub mod bootstrap;
 pub mod call;
-pub mod chaos;
 pub mod check;
 pub mod completions;
 pub mod debug;

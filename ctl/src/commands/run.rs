@@ -16,13 +16,13 @@ use workload::verify::Verification;
 
 use crate::cli::duration;
 use crate::cluster::discovery;
-use crate::commands::{chaos, from_backup};
+use crate::commands::from_backup;
 use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
 use crate::local::setup::{self, NodeBinary};
 use crate::local::{LocalCluster, LocalGateway, SERVERS_MAX, Spec};
 use crate::ui::{Cell, Style, View};
-use crate::verification::load;
+use crate::verification::{chaos, load};
 use view::{ClusterInfo, Reading, invoked_as};
 
 /// Run a local cluster with test clients.

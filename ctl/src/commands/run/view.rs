@@ -11,11 +11,11 @@ use monitoring::health::{self, ClusterStatus, Expectations, Row, State as NodeSt
 use monitoring::sample::{self, Failure, Sample, Target, Via};
 use workload::stats::{Counts, Stats};
 
-use crate::commands::chaos::SERVERS_MIN;
 use crate::commands::status::view::{headline, statistics};
 use crate::local::LocalCluster;
 use crate::local::loopback::{self, State};
 use crate::ui::{Cell, Style, View};
+use crate::verification::chaos::SERVERS_MIN;
 
 const COLUMNS: [&str; 8] =
     ["NAME", "STATE", "CLIENTS AT", "STATUS PAGE", "LAG", "FSYNC P99", "BALLOT", "APPLIED SLOT"];

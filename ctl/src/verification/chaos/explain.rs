@@ -10,7 +10,7 @@ use super::report::Problem;
 
 /// Describes what the final consistency check found: contradictory replies, and the first few wrong
 /// values.
-pub fn data_errors(verification: &Verification, finished: &Finished) -> Vec<Problem> {
+pub(super) fn data_errors(verification: &Verification, finished: &Finished) -> Vec<Problem> {
     let mut problems = Vec::new();
     let conflicting_operations = match verification.verdict {
         Verdict::Violated(_) => check::contradiction(&finished.history),
@@ -35,7 +35,7 @@ pub fn data_errors(verification: &Verification, finished: &Finished) -> Vec<Prob
     problems
 }
 
-pub fn impossible_replies(replies: &[String]) -> Option<Problem> {
+pub(super) fn impossible_replies(replies: &[String]) -> Option<Problem> {
     (!replies.is_empty()).then(|| Problem {
         title: format!("Impossible replies: {}", group_digits(replies.len() as u64)),
         events: replies.iter().take(5).map(|reply| (String::new(), reply.clone())).collect(),
@@ -45,7 +45,7 @@ pub fn impossible_replies(replies: &[String]) -> Option<Problem> {
     })
 }
 
-pub fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
+pub(super) fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
     let Verdict::Violated(finding) = verdict else { return None };
     Some(Problem {
         title: "Incorrect delivery to a blocked client or a subscriber".to_owned(),

@@ -18,7 +18,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::verification::agreement::{check_ballot_leaders, compare_states};
 use api::admin::{self, Request};
 use api::format::{group_digits, pluralize};
 use deploy::poll::Poll;
@@ -40,6 +39,7 @@ use crate::files::write_atomically;
 use crate::job::Context;
 use crate::local::{LocalCluster, LocalGateway, last_lines};
 use crate::ui::{Cell, Style, View};
+use crate::verification::agreement::{check_ballot_leaders, compare_states};
 use crate::verification::load;
 use injection::Injection;
 use report::{ComparisonRow, InjectedFault, Outcome, Problem, Report};

@@ -23,21 +23,21 @@ pub type ShowSample = Box<dyn Fn(&[Option<NodeStatus>], &Stats, &Counts, f64) + 
 
 /// Takes a sample several times a second, until [`Sampler::stop`].
 #[derive(Debug)]
-pub struct Sampler {
+pub(super) struct Sampler {
     samples: Arc<Mutex<Vec<Sample>>>,
     task: JoinHandle<()>,
 }
 
 impl Sampler {
     /// `nodes` holds the HTTP addresses of the nodes.
-    pub fn start(nodes: Vec<SocketAddr>, stats: Arc<Stats>, show: ShowSample) -> Sampler {
+    pub(super) fn start(nodes: Vec<SocketAddr>, stats: Arc<Stats>, show: ShowSample) -> Sampler {
         let samples: Arc<Mutex<Vec<Sample>>> = Arc::default();
         let task = tokio::spawn(sample_loop(nodes, stats, samples.clone(), show));
         Sampler { samples, task }
     }
 
     /// Stops sampling and returns all samples. Nothing is displayed after this call.
-    pub async fn stop(self) -> Vec<Sample> {
+    pub(super) async fn stop(self) -> Vec<Sample> {
         self.task.abort();
         let _ = self.task.await;
         self.samples.lock().expect("the lock is never poisoned").clone()

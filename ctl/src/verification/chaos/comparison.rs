@@ -7,7 +7,7 @@ use super::report::{ComparisonRow, Problem};
 
 /// Returns the rows of the comparison table. Each has two counts: for direct clients and for
 /// gateway clients. The titles are also JSON keys.
-pub fn rows(routes: &Routes, record: &Record) -> Vec<ComparisonRow> {
+pub(super) fn rows(routes: &Routes, record: &Record) -> Vec<ComparisonRow> {
     let tallies = Route::ALL.map(|route| routes.tally(route));
     let tallies = tallies.each_ref();
     let records = Route::ALL.map(|route| record.filter_by_route(route));
@@ -31,7 +31,7 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<ComparisonRow> {
 }
 
 /// Describes the first failures that gateway clients saw, if any.
-pub fn gateway_problem(routes: &Routes) -> Option<Problem> {
+pub(super) fn gateway_problem(routes: &Routes) -> Option<Problem> {
     let incidents = routes.tally(Route::Gateway).incidents;
     let time_and_text =
         |it: &Incident| (format!("{:.3} s", it.time_ns.end as f64 / 1e9), it.to_string());

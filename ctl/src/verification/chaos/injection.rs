@@ -5,13 +5,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::{fs, io};
 
-use crate::verification::faults::{FIRST_GROUP_OFFSET, Fault, partition_links};
 use api::admin::{self, Request};
 
 use super::report::FaultKind;
-use crate::error::Result;
-use crate::error::file_error;
+use crate::error::{Result, file_error};
 use crate::local::LocalCluster;
+use crate::verification::faults::{FIRST_GROUP_OFFSET, Fault, partition_links};
 
 /// Extra latency of each fsync on a slow disk.
 const FSYNC_DELAY_MS: u64 = 700;
@@ -21,7 +20,7 @@ const AUTO_HEAL_SECONDS: u64 = 30;
 
 /// A fault and the nodes that it affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Injection {
+pub(super) struct Injection {
     pub kind: FaultKind,
     /// The ids of the nodes that are reported as affected.
     pub nodes: Vec<u32>,
@@ -37,7 +36,7 @@ pub struct Injection {
 impl Injection {
     /// Chooses the nodes that `fault` affects, and the connections to cut. `node_ids` holds the ids
     /// of all nodes, leader first.
-    pub fn new(fault: Fault, node_ids: &[u32]) -> Injection {
+    pub(super) fn new(fault: Fault, node_ids: &[u32]) -> Injection {
         let (leader, minority_size) = (node_ids[0], (node_ids.len() - 1) / 2);
         let kind = match fault {
             Fault::KillLeader | Fault::KillFollower | Fault::KillAll => FaultKind::Killed,
@@ -74,7 +73,7 @@ impl Injection {
     }
 
     /// Injects the fault into the affected nodes. For a partition, cuts their connections.
-    pub fn inject(&self, cluster: &mut LocalCluster) -> Result<()> {
+    pub(super) fn inject(&self, cluster: &mut LocalCluster) -> Result<()> {
         for id in &self.nodes {
             match self.kind {
                 FaultKind::Killed => cluster.node(*id).kill(),
@@ -103,7 +102,7 @@ impl Injection {
     }
 
     /// Heals the fault. A node with a corrupt disk is told to scrub and repair its files.
-    pub fn heal(&self, cluster: &mut LocalCluster) -> Result<()> {
+    pub(super) fn heal(&self, cluster: &mut LocalCluster) -> Result<()> {
         for id in &self.nodes {
             match self.kind {
                 FaultKind::Killed => cluster.node(*id).start()?,

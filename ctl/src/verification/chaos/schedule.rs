@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::verification::faults::{Deck, Fault};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+
+use crate::verification::faults::{Deck, Fault};
 
 /// The faults that need neither root nor several hosts.
 const FAULTS: [Fault; 11] = [
@@ -26,7 +27,7 @@ const INTERVAL_MS: std::ops::Range<u64> = 2_000..2_600;
 const DURATION_MS: std::ops::Range<u64> = 600..1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub(super) struct Step {
     /// Earliest start time of this fault. It starts later if the cluster is still recovering from
     /// the previous one.
     pub at: Duration,
@@ -38,14 +39,14 @@ pub struct Step {
 
 /// An endless sequence of scheduled faults.
 #[derive(Clone, Debug)]
-pub struct Schedule {
+pub(super) struct Schedule {
     rng: SmallRng,
     deck: Deck,
     at: Duration,
 }
 
 impl Schedule {
-    pub fn new(seed: u64) -> Schedule {
+    pub(super) fn new(seed: u64) -> Schedule {
         let rng = SmallRng::seed_from_u64(seed);
         Schedule { rng, deck: Deck::new(&FAULTS), at: INITIAL_DELAY }
     }

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 /// The kind of fault that was injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultKind {
+pub(super) enum FaultKind {
     Killed,
     Frozen,
     Partitioned,
@@ -26,7 +26,7 @@ impl FaultKind {
     ];
 
     /// The label in the chart legend.
-    pub fn label(self) -> &'static str {
+    pub(super) fn label(self) -> &'static str {
         match self {
             FaultKind::Killed => "killed",
             FaultKind::Frozen => "frozen",
@@ -50,7 +50,7 @@ impl FaultKind {
 
 /// One fault that was injected.
 #[derive(Clone, Debug)]
-pub struct InjectedFault {
+pub(super) struct InjectedFault {
     pub kind: FaultKind,
     /// Indexes into [`Report::nodes`].
     pub nodes: Vec<usize>,
@@ -66,7 +66,7 @@ pub struct InjectedFault {
 
 /// Client throughput, latency and the leader during one short interval.
 #[derive(Clone, Debug, Default)]
-pub struct Sample {
+pub(super) struct Sample {
     /// The end of the interval.
     pub at_s: f64,
     pub writes_per_second: f64,
@@ -78,7 +78,7 @@ pub struct Sample {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub(super) enum Outcome {
     Passed,
     Failed,
     Undecided,
@@ -86,7 +86,7 @@ pub enum Outcome {
 
 /// A failure of the cluster, explained for readers who do not know the code.
 #[derive(Clone, Debug, Default)]
-pub struct Problem {
+pub(super) struct Problem {
     pub title: String,
     /// What happened, in order. Each entry has a time, which may be empty, and a sentence.
     pub events: Vec<(String, String)>,
@@ -95,7 +95,7 @@ pub struct Problem {
 
 /// One row of the table that compares direct clients with gateway clients.
 #[derive(Clone, Copy, Debug)]
-pub struct ComparisonRow {
+pub(super) struct ComparisonRow {
     pub title: &'static str,
     /// The count for direct clients, then the count for gateway clients.
     pub counts: [usize; 2],
@@ -104,7 +104,7 @@ pub struct ComparisonRow {
 }
 
 #[derive(Clone, Debug)]
-pub struct Report {
+pub(super) struct Report {
     pub outcome: Outcome,
     /// The verdict in one sentence.
     pub verdict: String,
@@ -134,7 +134,7 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn html(&self) -> String {
+    pub(super) fn html(&self) -> String {
         let outcome_word = match self.outcome {
             Outcome::Passed => "passed",
             Outcome::Failed => "failed",
