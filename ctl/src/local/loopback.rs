@@ -66,11 +66,7 @@ impl Loopback {
                 // If the recorded owner no longer exists, assume that this is the same checkout
                 // after a move, and let it keep its cluster.
                 Some(owner) => is_same_dir(&owner, &checkout) || has_vanished(&owner),
-                // Release 0.3 did not record which checkout owns the cluster, so go by the
-                // directory's name.
-                None => {
-                    link_target == derived_dir(parent, &checkout, uid, 0) || !link_target.exists()
-                }
+                None => !link_target.exists(),
             };
             if is_ours {
                 return Loopback { checkout, dir: link_target, copied_from }.check_account(uid);

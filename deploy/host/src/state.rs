@@ -38,8 +38,7 @@ pub(crate) struct State {
     /// The files that belong to `installation`, each with a prefix of its digest. The node verifies
     /// them, so that `paxosctl status` can detect corruption without an ssh login.
     pub(crate) boot_files: BTreeMap<PathBuf, String>,
-    /// The volume that holds the data directory. Release 0.3 drops this field when it rewrites the
-    /// file, so a change made by that release never leaves a stale record behind.
+    /// The volume that holds the data directory. Missing in files written before release 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) data_volume: Option<DataVolume>,
 }

@@ -305,7 +305,7 @@ pub(super) fn risks(
         );
     }
     // Check the receivers directly instead of relying on the history, which has no entry for a
-    // receiver set by the first `up` or by release 0.2.
+    // receiver set by the first `up`.
     let remedy = match request.operation {
         // A rollback keeps `access.toml`, so its transition does not include those receivers.
         Operation::RollBack if facts.service_access.as_ref().is_some_and(Access::has_receivers) => {

@@ -31,8 +31,8 @@ impl Machine {
 
 #[test]
 fn copy_of_a_checkout_leaves_the_cluster_of_the_original_alone() {
-    // Also cover an original checkout that lost its symlink to `git clean`, and a cluster created
-    // by release 0.3, which has no owner file.
+    // Also cover an original checkout that lost its symlink to `git clean`, and a cluster that
+    // lost its owner file.
     for then in ["true", "rm -r original/.run", "rm paxos-ssh-*/checkout"] {
         let (machine, dir) = Machine::with_cluster();
         machine.sh(&format!("cp -a original copy; {then}"));

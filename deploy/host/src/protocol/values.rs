@@ -257,7 +257,7 @@ pub enum Data {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Volume {
-    /// The host has not recorded which volume this directory is on. Release 0.3 does not record it.
+    /// The host has not recorded which volume this directory is on.
     #[default]
     Unrecorded,
     /// A volume is mounted at the recorded mount point, though not necessarily the same disk as
