@@ -16,6 +16,7 @@ use deploy::plan::cluster_settings::ClusterSettings;
 use deploy::plan::guard::{self, Redundancy};
 use deploy::plan::member::DepartingMember;
 use deploy::plan::{DesiredState, MemberChange, Operation, Plan};
+use deploy::remote::fleet::Fleet;
 use deploy::remote::ssh::quote;
 use hosts::{Host, Inventory, SshAddress};
 use serde_json::json;
@@ -142,31 +143,15 @@ struct MemberCommand<'a> {
 /// Changes the membership or the cluster settings, and reports the resulting redundancy. After a
 /// removal, also removes the host from the inventory.
 async fn run_change(action: &Change, context: &Context) -> Result<()> {
-    let unchanged = ClusterSettings::default();
-    let (node, catch_up_timeout, lock, settings) = match action {
+    let (node, catch_up_timeout, lock) = match action {
         Change::Add(new)
         | Change::Promote(new)
         | Change::Rebuild(new)
-        | Change::Replace { new, .. } => (new.name.as_str(), new.catch_up, &new.lock, unchanged),
-        Change::Remove { name, lock } => (name.as_str(), Duration::ZERO, lock, unchanged),
-        &Change::Settings { lease_ms, drift_percent, ref lock } => {
-            let settings = ClusterSettings { lease_ms, drift_percent };
-            ("", Duration::ZERO, lock, settings)
-        }
+        | Change::Replace { new, .. } => (new.name.as_str(), new.catch_up, &new.lock),
+        Change::Remove { name, lock } => (name.as_str(), Duration::ZERO, lock),
+        Change::Settings { lock, .. } => ("", Duration::ZERO, lock),
     };
-    let (member_change, command) = match action {
-        Change::Add(_) => (MemberChange::Add(node), Verb::MemberAdd.with(node)),
-        Change::Promote(_) => (MemberChange::Promote(node), Verb::MemberPromote.with(node)),
-        Change::Rebuild(_) => (MemberChange::Rebuild(node), Verb::MemberRebuild.with(node)),
-        Change::Remove { .. } => (MemberChange::Remove(node), Verb::MemberRemove.with(node)),
-        Change::Replace { old, .. } => {
-            (MemberChange::Replace { old, new: node }, Verb::MemberReplace.with(old).with(node))
-        }
-        Change::Settings { .. } => (
-            MemberChange::Settings(settings),
-            Verb::MemberSettings.with(settings.flags().join(" ")),
-        ),
-    };
+    let (member_change, command) = action.describe(node);
     let inventory = cluster::load_inventory(context)?;
     cluster::show_insecure(context, &inventory);
     let releases = match action {
@@ -189,12 +174,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         Change::Remove { name, .. } | Change::Replace { old: name, .. } => Some(name),
         _ => None,
     };
-    let request = apply::request(
-        context,
-        Operation::Member(member_change),
-        desired,
-        inventory.all_hosts().collect(),
-    );
+    let hosts = inventory.all_hosts().collect();
+    let request = apply::request(context, Operation::Member(member_change), desired, hosts);
     let applied =
         apply(context, &request, &fleet, lock, &change.command.to_string(), &change).await;
     let mut applied = applied.map_err(|error| match leaving {
@@ -216,47 +197,13 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         context.ui.data(change.describe_redundancy(redundancy));
     }
     let mut is_inventory_changed = change.edit.is_some() && applied.audit_id.is_some();
-    if let Some(DepartingMember { name, id, .. }) = departed
-        && let Some(requested_name) = leaving
+    if let Some(departed) = departed
+        && let Some(name) = leaving
         && !context.global.dry_run
     {
-        // Verify the removal, because a compromised host could falsely claim that it was removed,
-        // possibly under a made-up id. Query only the other hosts, and check that the host's
-        // inventory id has also left the membership. The exception is `member replace n1 n1`, where
-        // the listed id belongs to the new member.
-        let is_name_reused = matches!(action, Change::Replace { .. }) && requested_name == node;
-        let listed_host = inventory.host(requested_name).filter(|_| !is_name_reused);
-        let removed_ids = [*id, listed_host.map_or(*id, |host| host.id)];
-        let others = deploy::discovery::cluster_state::read_some(&fleet, |host| {
-            !removed_ids.contains(&host.id)
-        })
-        .await;
-        if others
-            .configuration()
-            .is_some_and(|it| removed_ids.iter().any(|id| it.member(*id).is_some()))
-        {
-            return Err(Error::new(Kind::Partly, format!("cannot confirm the removal of {name}"))
-                .because(format!("the other nodes still list {name} as a member"))
-                .hint(format!(
-                    "delete the [[host]] of {name} from the inventory, because this host may be \
-                     reporting false information. Then run the command again"
-                )));
-        }
-        context
-            .ui
-            .say(format!("{name} is no longer a member, and its id {id} will never be reused"));
+        let is_name_reused = matches!(action, Change::Replace { .. }) && name == node;
         is_inventory_changed =
-            remove_from_inventory(context, &inventory.origin, requested_name, *id);
-        if let Some(old) = listed_host {
-            suggest_cleanup(context, &inventory, old);
-        }
-        if !others.is_removal_persisted(*id) {
-            context.ui.warn(format!(
-                "a member that missed the removal still trusts the key of {name}. If this key may \
-                 have been stolen, restrict the peer ports to current members until all of them \
-                 have caught up"
-            ));
-        }
+            finish_removal(context, &inventory, &fleet, departed, name, is_name_reused).await?;
     }
     let result_fields =
         json!({ "redundancy": redundancy, "inventory_changed": is_inventory_changed });
@@ -268,6 +215,73 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         context.suggest_next(has_added.then(|| Verb::MemberRemove.with(node)));
     }
     Ok(())
+}
+
+/// Verifies that a member has left, and removes its host from the inventory. Returns true if that
+/// changed the file. `requested_name` comes from the command line, and `departed` from a node.
+async fn finish_removal(
+    context: &Context,
+    inventory: &Inventory,
+    fleet: &Fleet,
+    departed: &DepartingMember,
+    requested_name: &str,
+    is_name_reused: bool,
+) -> Result<bool> {
+    let DepartingMember { name, id, .. } = departed;
+    // Verify the removal, because a compromised host could falsely claim that it was removed,
+    // possibly under a made-up id. Query only the other hosts, and check that the host's
+    // inventory id has also left the membership. The exception is `member replace n1 n1`, where
+    // the listed id belongs to the new member.
+    let listed_host = inventory.host(requested_name).filter(|_| !is_name_reused);
+    let removed_ids = [*id, listed_host.map_or(*id, |host| host.id)];
+    let others =
+        deploy::discovery::cluster_state::read_some(fleet, |host| !removed_ids.contains(&host.id))
+            .await;
+    if others
+        .configuration()
+        .is_some_and(|it| removed_ids.iter().any(|id| it.member(*id).is_some()))
+    {
+        return Err(Error::new(Kind::Partly, format!("cannot confirm the removal of {name}"))
+            .because(format!("the other nodes still list {name} as a member"))
+            .hint(format!(
+                "delete the [[host]] of {name} from the inventory, because this host may be \
+                 reporting false information. Then run the command again"
+            )));
+    }
+    context.ui.say(format!("{name} is no longer a member, and its id {id} will never be reused"));
+    let is_inventory_changed =
+        remove_from_inventory(context, &inventory.origin, requested_name, *id);
+    if let Some(old) = listed_host {
+        suggest_cleanup(context, inventory, old);
+    }
+    if !others.is_removal_persisted(*id) {
+        context.ui.warn(format!(
+            "a member that missed the removal still trusts the key of {name}. If this key may \
+             have been stolen, restrict the peer ports to current members until all of them \
+             have caught up"
+        ));
+    }
+    Ok(is_inventory_changed)
+}
+
+impl Change {
+    /// Returns the change for the planner, and the command that requests it.
+    fn describe<'a>(&'a self, node: &'a str) -> (MemberChange<'a>, Command) {
+        match self {
+            Change::Add(_) => (MemberChange::Add(node), Verb::MemberAdd.with(node)),
+            Change::Promote(_) => (MemberChange::Promote(node), Verb::MemberPromote.with(node)),
+            Change::Rebuild(_) => (MemberChange::Rebuild(node), Verb::MemberRebuild.with(node)),
+            Change::Remove { .. } => (MemberChange::Remove(node), Verb::MemberRemove.with(node)),
+            Change::Replace { old, .. } => {
+                (MemberChange::Replace { old, new: node }, Verb::MemberReplace.with(old).with(node))
+            }
+            &Change::Settings { lease_ms, drift_percent, .. } => {
+                let settings = ClusterSettings { lease_ms, drift_percent };
+                let command = Verb::MemberSettings.with(settings.flags().join(" "));
+                (MemberChange::Settings(settings), command)
+            }
+        }
+    }
 }
 
 impl apply::Change for MemberCommand<'_> {

@@ -89,32 +89,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         )
     })?;
     let facts = survey_all(&fleet).await?;
-    let paxosctl = &context.ui.paxosctl;
-    let confirm = |question: String, has_corruption: bool| {
-        if args.accept_data_loss.is_some() && (args.accept_damage || !has_corruption) {
-            return Ok(());
-        }
-        let corruption_flag = if has_corruption { " --accept-damage" } else { "" };
-        let flags = format!("--accept-data-loss {name}{corruption_flag}");
-        context.ui.confirm_phrase(&question, &format!("recover {name}"), &flags)
-    };
     if let Some(file) = interrupted_backup(&series, args.out.as_deref(), &facts)? {
-        context.ui.say(format!(
-            "An earlier run was interrupted after it saved the data to {0}. This run resumes it, \
-             like `{paxosctl} restore --set-aside {0}`.",
-            file.display()
-        ));
-        let has_corruption = false;
-        confirm(format!("Replace the data of {name} with {}?", file.display()), has_corruption)?;
-        let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
-        return Box::pin(restore::run(args, context)).await;
+        return resume(args, name, file, context).await;
     }
     deploy::discovery::crashes::ensure_no_skip_needed(ERROR_SUMMARY, &inventory, &facts)?;
-    let path = args.out.unwrap_or(default_path);
-    let file = path.display();
+    let path = args.out.clone().unwrap_or(default_path);
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover`
     // saved.
     if path.exists() {
+        let file = path.display();
         let cause = format!("cannot save the data to {file}: the file already exists");
         return Err(Error::usage(cause).hint(format!(
             "choose another file with `--out`. If an earlier `recover` wrote this file, \
@@ -134,9 +117,59 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     // Check that the lost members are not running. The disks may reveal more lost members, so
     // `stop_and_read` repeats this check.
     recover.ensure_stopped(&fleet, &lost_members::without_data(&facts)).await?;
-    let holders: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
+    if !review(&plan, &args.from, context)? {
+        return Ok(());
+    }
+    let read = async |fleet: &Fleet| recover.stop_and_read(fleet, &plan, &path).await;
+    let what = "recover: read the remaining disks";
+    let lock = &args.start.lock;
+    let (_, (explanation, report)) =
+        lock.run_with_lock(context, &inventory, &fleet, what, &recover.progress, read).await?;
+    context.ui.say_lines(&explanation);
+    recover.start_new_cluster(&args, &fleet, &plan, &path, report, context).await
+}
+
+/// Finishes an interrupted run, which saved the data of the cluster `name` to `file`.
+async fn resume(args: Args, name: &str, file: PathBuf, context: &Context) -> Result<()> {
+    let paxosctl = &context.ui.paxosctl;
+    context.ui.say(format!(
+        "An earlier run was interrupted after it saved the data to {0}. This run resumes it, like \
+         `{paxosctl} restore --set-aside {0}`.",
+        file.display()
+    ));
+    let question = format!("Replace the data of {name} with {}?", file.display());
+    let has_corruption = false;
+    confirm_data_loss(&args, name, &question, has_corruption, context)?;
+    let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
+    Box::pin(restore::run(args, context)).await
+}
+
+/// Asks for the confirmation phrase, unless the options already accept the loss.
+fn confirm_data_loss(
+    args: &Args,
+    name: &str,
+    question: &str,
+    has_corruption: bool,
+    context: &Context,
+) -> Result<()> {
+    if args.accept_data_loss.is_some() && (args.accept_damage || !has_corruption) {
+        return Ok(());
+    }
+    let corruption_flag = if has_corruption { " --accept-damage" } else { "" };
+    let flags = format!("--accept-data-loss {name}{corruption_flag}");
+    context.ui.confirm_phrase(question, &format!("recover {name}"), &flags)
+}
+
+/// Returns the names of the hosts that hold data of the cluster.
+fn holders(plan: &Plan) -> Vec<&str> {
+    plan.hosts.iter().map(|host| host.name.as_str()).collect()
+}
+
+/// Validates `--from`, and asks for consent to stop the nodes. Returns false in a dry run.
+fn review(plan: &Plan, from: &[String], context: &Context) -> Result<bool> {
+    let holders = holders(plan);
     let holder_names = holders.join(", ");
-    if let Some(other) = args.from.iter().find(|name| !holders.contains(&name.as_str())) {
+    if let Some(other) = from.iter().find(|name| !holders.contains(&name.as_str())) {
         return Err(Error::usage(format!(
             "--from lists {other}, which holds no data of this cluster"
         ))
@@ -149,55 +182,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         context.ui.say(format!(
             "dry run: nothing was changed. `recover` would stop {holder_names} and read the data"
         ));
-        return Ok(());
+        return Ok(false);
     }
     confirm_risks(context, &plan.risks)?;
     context
         .ui
         .confirm(&format!("The cluster has no leader. Stop {holder_names} to read their data?"))?;
-    let read = async |fleet: &Fleet| recover.stop_and_read(fleet, &plan, &path).await;
-    let what = "recover: read the remaining disks";
-    let lock = &args.start.lock;
-    let (_, (explanation, report)) =
-        lock.run_with_lock(context, &inventory, &fleet, what, &recover.progress, read).await?;
-    context.ui.say_lines(&explanation);
-    let corruption = report.corruption();
-    if let Some(corruption) = &corruption {
-        context.ui.warn(corruption);
-    }
-    let start_old_nodes = Command::from(Verb::Start).on_all(&holders);
-    let restore = Restore {
-        command: Verb::Recover,
-        desired: &desired,
-        file: BackupFile::open(&path)?,
-        argument: &path,
-        set_aside: true,
-        start: &args.start,
-        confirm: &|file| {
-            let question = format!(
-                "`{paxosctl} {start_old_nodes}` restarts the old nodes. Start a new cluster {name} \
-                 with this data and these users instead?"
-            );
-            confirm(question, corruption.is_some())?;
-            let marker = backup_file::unfinished_marker(&path);
-            files::write_atomically(&marker, file.name())
-        },
-        lost: report.lost,
-        previous: recover.previous,
-        source: Source::Stopped(None),
-        still_running_hint: STILL_RUNNING_HINT,
-        accepted_risks: &Vec::from_iter(plan.risks.clone()),
-    };
-    restore.run(context, &fleet).await.map_err(|error| match error.kind {
-        // The new cluster is partly set up, and the error names the command that finishes it.
-        Kind::Partly => error,
-        _ => error.and_hint(message!(
-            "the saved data is in {file}: `paxosctl restore --set-aside {file}` starts a new \
-             cluster from it; ",
-            start_old_nodes.clone(),
-            " restarts the old nodes, as long as their data has not been set aside"
-        )),
-    })
+    Ok(true)
 }
 
 /// Returns the file name prefix of the backups that `recover` writes for this cluster. Clusters are
@@ -252,6 +243,57 @@ impl Recover<'_> {
             STILL_RUNNING_HINT,
         )
         .await
+    }
+
+    /// Starts a new cluster from the backup at `path`, once the user has accepted the loss.
+    async fn start_new_cluster(
+        self,
+        args: &Args,
+        fleet: &Fleet,
+        plan: &Plan,
+        path: &Path,
+        report: Report,
+        context: &Context,
+    ) -> Result<()> {
+        let name = &self.desired.inventory.cluster.name;
+        let (paxosctl, file) = (&context.ui.paxosctl, path.display());
+        let corruption = report.corruption();
+        if let Some(corruption) = &corruption {
+            context.ui.warn(corruption);
+        }
+        let start_old_nodes = Command::from(Verb::Start).on_all(&holders(plan));
+        let restore = Restore {
+            command: Verb::Recover,
+            desired: self.desired,
+            file: BackupFile::open(path)?,
+            argument: path,
+            set_aside: true,
+            start: &args.start,
+            confirm: &|file| {
+                let question = format!(
+                    "`{paxosctl} {start_old_nodes}` restarts the old nodes. Start a new cluster \
+                     {name} with this data and these users instead?"
+                );
+                confirm_data_loss(args, name, &question, corruption.is_some(), context)?;
+                let marker = backup_file::unfinished_marker(path);
+                files::write_atomically(&marker, file.name())
+            },
+            lost: report.lost,
+            previous: self.previous,
+            source: Source::Stopped(None),
+            still_running_hint: STILL_RUNNING_HINT,
+            accepted_risks: &Vec::from_iter(plan.risks.clone()),
+        };
+        restore.run(context, fleet).await.map_err(|error| match error.kind {
+            // The new cluster is partly set up, and the error names the command that finishes it.
+            Kind::Partly => error,
+            _ => error.and_hint(message!(
+                "the saved data is in {file}: `paxosctl restore --set-aside {file}` starts a new \
+                 cluster from it; ",
+                start_old_nodes.clone(),
+                " restarts the old nodes, as long as their data has not been set aside"
+            )),
+        })
     }
 
     /// Stops the nodes and writes the data from their disks to the new file `path`. Returns a

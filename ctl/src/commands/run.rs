@@ -16,7 +16,7 @@ use workload::verify::Verification;
 
 use crate::cli::duration;
 use crate::cluster::discovery;
-use crate::commands::from_backup;
+use crate::commands::from_backup::{self, OpenBackup};
 use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
 use crate::local::setup::{self, NodeBinary};
@@ -93,52 +93,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let servers = setup::parse_make_variable("SERVERS", &args.servers, 1..=SERVERS_MAX)?;
     let clients_min = u32::from(args.steady);
     let clients = setup::parse_make_variable("CLIENTS", &args.clients, clients_min..=CLIENTS_MAX)?;
-    let mut behaviour = setup::load_preset(&args.config)?;
-    // `history` needs hosts, so nothing could read the files. Another release may not know this key.
-    if !args.binary.is_specified() {
-        behaviour.history_hours = 0;
-    }
-    if args.chaos.chaos {
-        behaviour.chaos = true;
-        // One fault corrupts the oldest segment, which must be one that the node needs.
-        behaviour.history_hours = 0;
-        // The report is written to this directory. Create it now, so that this cannot fail after
-        // the whole run.
-        crate::files::create_writable_dir(&args.dir)?;
-        if servers < chaos::SERVERS_MIN {
-            let summary = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
-            return Err(Error::usage(summary).because("a smaller cluster cannot survive any fault"));
-        }
-    }
-    setup::check_base_port(args.base_port, servers)?;
-    let dir = setup::per_account_dir(&args.dir.join(args.base_port.to_string()));
-    let mut spec = Spec {
-        base_port: args.base_port,
-        behaviour,
-        broken_rule: args.chaos.broken_rule.clone(),
-        ..Spec::new(servers, &dir, args.binary.path()?)
-    };
+    let mut spec = cluster_spec(&args, servers)?;
     // Print this warning before checking the ports, because it may explain why one is in use.
     setup::warn_about_ports(&spec, &context.ui);
     // Declared before the cluster, so that the nodes exit before their files are removed.
-    let mut backup = None;
-    if let Some(file) = &args.from {
-        setup::check_ports(&spec.addresses())?;
-        backup = Some(from_backup::open(file, &mut spec, context).await?);
-        context.ui.say(format!(
-            "the data stays in memory, and needs a password. Your `paxosctl` commands find it \
-             themselves. For redis-cli: export REDISCLI_AUTH=$(cat {})",
-            deploy::remote::ssh::quote_path(&spec.dir.join(discovery::PASSWORD_FILE))
-        ));
-    } else {
-        if setup::prepare(&spec, args.keep)? {
-            context.ui.say(format!(
-                "removed the data of the previous run in {} (`--keep` keeps it)",
-                spec.dir.display()
-            ));
-        }
-        setup::warn_about_size(servers, &context.ui);
-    }
+    let backup = prepare_data(&args, &mut spec, context).await?;
     let load_timeout = backup.as_ref().map_or(Duration::ZERO, |backup| backup.load_timeout);
 
     let mut cluster = LocalCluster::start(spec)?;
@@ -147,7 +106,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let gateway = LocalGateway::start(options)?;
     context.ui.say(format!("starting {servers} servers and a gateway on this machine"));
     let cluster_info = ClusterInfo::of(&cluster, args.chaos.chaos);
-    let is_live = context.ui.stdout_is_live && !context.is_json();
+    let is_live = has_live_view(context);
     if !is_live {
         for line in cluster_info.lines() {
             context.ui.say(line);
@@ -180,15 +139,86 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         chaos.publish(&args.dir, context)?;
         return Ok(exit_code(&chaos.verdict));
     }
+    run_without_faults(&args, clients, &mut cluster, gateway, &cluster_info, context).await
+}
+
+/// Validates the options that describe the cluster.
+fn cluster_spec(args: &Args, servers: u32) -> Result<Spec> {
+    let mut behaviour = setup::load_preset(&args.config)?;
+    // `history` needs hosts, so nothing could read the files. Another release may not know this key.
+    if !args.binary.is_specified() {
+        behaviour.history_hours = 0;
+    }
+    if args.chaos.chaos {
+        behaviour.chaos = true;
+        // One fault corrupts the oldest segment, which must be one that the node needs.
+        behaviour.history_hours = 0;
+        // The report is written to this directory. Create it now, so that this cannot fail after
+        // the whole run.
+        crate::files::create_writable_dir(&args.dir)?;
+        if servers < chaos::SERVERS_MIN {
+            let summary = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
+            return Err(Error::usage(summary).because("a smaller cluster cannot survive any fault"));
+        }
+    }
+    setup::check_base_port(args.base_port, servers)?;
+    let dir = setup::per_account_dir(&args.dir.join(args.base_port.to_string()));
+    Ok(Spec {
+        base_port: args.base_port,
+        behaviour,
+        broken_rule: args.chaos.broken_rule.clone(),
+        ..Spec::new(servers, &dir, args.binary.path()?)
+    })
+}
+
+/// Prepares the cluster's directory. With `--from`, returns the backup that the nodes will load.
+async fn prepare_data(
+    args: &Args,
+    spec: &mut Spec,
+    context: &Context,
+) -> Result<Option<OpenBackup>> {
+    if let Some(file) = &args.from {
+        setup::check_ports(&spec.addresses())?;
+        let backup = from_backup::open(file, spec, context).await?;
+        context.ui.say(format!(
+            "the data stays in memory, and needs a password. Your `paxosctl` commands find it \
+             themselves. For redis-cli: export REDISCLI_AUTH=$(cat {})",
+            deploy::remote::ssh::quote_path(&spec.dir.join(discovery::PASSWORD_FILE))
+        ));
+        return Ok(Some(backup));
+    }
+    if setup::prepare(spec, args.keep)? {
+        context.ui.say(format!(
+            "removed the data of the previous run in {} (`--keep` keeps it)",
+            spec.dir.display()
+        ));
+    }
+    setup::warn_about_size(spec.servers, &context.ui);
+    Ok(None)
+}
+
+fn has_live_view(context: &Context) -> bool {
+    context.ui.stdout_is_live && !context.is_json()
+}
+
+/// Runs the clients until the time is up or Ctrl-C, verifies the data, and stops the cluster.
+async fn run_without_faults(
+    args: &Args,
+    clients: u32,
+    cluster: &mut LocalCluster,
+    gateway: LocalGateway,
+    cluster_info: &ClusterInfo,
+    context: &Context,
+) -> Result<ExitCode> {
     let target = if args.steady { cluster.target() } else { gateway.target() };
     let load = load::start("run", target, clients as usize);
     let started = Instant::now();
     let mut observer = Observer::new(context, load.stats().clone());
     let refresh = async || {
-        let statuses = observer.read(&mut cluster).await;
+        let statuses = observer.read(cluster).await;
         let is_line_due = observer.begin_interval();
         let reading = observer.reading(cluster_info.evaluate(&statuses));
-        if is_live {
+        if has_live_view(context) {
             context.ui.show_live(cluster_info.view(&reading));
         } else if is_line_due {
             context.print(observer.as_json(&reading, &statuses), status_line(&reading));
@@ -198,7 +228,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     context.ui.finish_progress();
 
     if clients == 0 {
-        stop(gateway, &mut cluster, context).await;
+        stop(gateway, cluster, context).await;
         return Ok(ExitCode::SUCCESS);
     }
     context.ui.say("stopping the clients, then reading back all data to verify it");
@@ -206,9 +236,9 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let mut finished = load.stop().await;
     let run_time = started.elapsed();
     let verification = finished.verify(&target, READ_BACK_TIMEOUT, Limits::default()).await;
-    observer.read(&mut cluster).await;
-    stop(gateway, &mut cluster, context).await;
-    observer.summarize(&args, run_time, &verification);
+    observer.read(cluster).await;
+    stop(gateway, cluster, context).await;
+    observer.summarize(args, run_time, &verification);
     match &verification.verdict {
         Verdict::Holds if args.steady && observer.elections > 0 => {
             let logs = cluster.spec.dir.join("n*").join("stderr.log");
