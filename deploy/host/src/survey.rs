@@ -47,7 +47,6 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         }
         _ => (state.current.as_ref(), &state.previous),
     };
-    let read_settings = |name: &str| deploy.read(&layout::settings(name));
     let own_digest = installation::own_binary_digest()?;
     let mut survey = Survey {
         arch: std::env::consts::ARCH.to_owned(),
@@ -76,23 +75,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         ..Survey::default()
     };
     describe_agent(site, &state, current, &own_digest, &mut survey.supervisor);
-    if let Some(current) = current {
-        survey.settings = read_settings(&current.settings)?;
-    }
-    if let Some(previous) = previous {
-        survey.previous = read_settings(&previous.settings)?.map(|text| (previous.clone(), text));
-        if survey.releases.contains(&previous.release) {
-            let binary = fs::read(deploy.join(&layout::release(&previous.release)));
-            survey.previous_store_versions =
-                StoreVersions::from_binary(&binary.unwrap_or_default());
-        }
-    }
-    for Deployment { release, .. } in current.into_iter().chain(previous) {
-        if survey.releases.contains(release) && !survey.versions.contains_key(release) {
-            let version = install::run_version_check(site, release).ok();
-            survey.versions.extend(version.map(|version| (release.clone(), version)));
-        }
-    }
+    describe_deployments(site, current, previous.as_ref(), &mut survey)?;
     for name in
         [layout::INVENTORY, layout::PRESET, layout::SERVICES, layout::WIPING, layout::COMPANION]
     {
@@ -111,8 +94,42 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         survey.inventory = deploy.read(layout::INVENTORY)?;
     }
     survey.data = data::inspect(site, &identity_readers(&survey))?;
+    run_node_checks(site, &mut survey);
+    Ok(survey)
+}
+
+/// Adds the settings and versions of the current and the previous deployment.
+fn describe_deployments(
+    site: &Site,
+    current: Option<&Deployment>,
+    previous: Option<&Deployment>,
+    survey: &mut Survey,
+) -> Result<()> {
+    let read_settings = |name: &str| site.deploy.read(&layout::settings(name));
+    if let Some(current) = current {
+        survey.settings = read_settings(&current.settings)?;
+    }
+    if let Some(previous) = previous {
+        survey.previous = read_settings(&previous.settings)?.map(|text| (previous.clone(), text));
+        if survey.releases.contains(&previous.release) {
+            let binary = fs::read(site.deploy.join(&layout::release(&previous.release)));
+            survey.previous_store_versions =
+                StoreVersions::from_binary(&binary.unwrap_or_default());
+        }
+    }
+    for Deployment { release, .. } in current.into_iter().chain(previous) {
+        if survey.releases.contains(release) && !survey.versions.contains_key(release) {
+            let version = install::run_version_check(site, release).ok();
+            survey.versions.extend(version.map(|version| (release.clone(), version)));
+        }
+    }
+    Ok(())
+}
+
+/// Adds what the installed node binary reports about its settings and its data directory.
+fn run_node_checks(site: &Site, survey: &mut Survey) {
     let is_release_intact =
-        current.is_some_and(|current| survey.releases.contains(&current.release));
+        survey.current.as_ref().is_some_and(|current| survey.releases.contains(&current.release));
     // If data_dir was changed in the inventory, the installed settings refer to a different
     // directory.
     let installed_dir = survey.settings.as_deref().and_then(data_dir_in);
@@ -132,7 +149,6 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
             survey.stored_versions = data::stored_versions(site);
         }
     }
-    Ok(survey)
 }
 
 /// A corrupt file gets a revision that no inventory has, so that `up` replaces it.

@@ -208,106 +208,30 @@ pub fn interrupted_restore(facts: &AllFacts) -> Option<&str> {
 
 /// Returns the hosts whose disks `recover` reads. Fails if recovery is unnecessary or unsafe.
 fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'a Host>> {
-    const HEADLINE: &str = "cannot recover the cluster";
     let mut statuses = facts::statuses(facts);
     if let Some(status) = statuses.find(|status| status.leader.is_some()) {
-        return Err(Error::new(Kind::Guard, HEADLINE)
+        return Err(Error::new(Kind::Guard, CANNOT_RECOVER)
             .on(&*status.name)
             .because("the cluster has a leader, so a majority of the voters still has its data")
             .hint("`paxosctl status` shows how to repair or replace the other nodes"));
     }
-    replaced_data::ensure_accessible(HEADLINE, &Vec::from_iter(&inventory.hosts), facts)?;
+    replaced_data::ensure_accessible(CANNOT_RECOVER, &Vec::from_iter(&inventory.hosts), facts)?;
     let mut holders = Vec::new();
     let mut uuid: Option<&str> = None;
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id).filter(|found| !found.is_removed) else { continue };
-        let cannot_recover =
-            |cause: &str| Error::new(Kind::Guard, HEADLINE).on(&*host.name).because(cause);
-        if found.process.is_some() && (is_prepared(found) || found.data == Data::Blank) {
-            let cause = "a node is running on this host, but its data directory holds no data from the \
-                 cluster";
-            return Err(cannot_recover(cause).hint(format!(
-                "nothing was changed. If the node is still loading a backup, wait until `paxosctl status` \
-                 shows a leader. Otherwise stop it with `paxosctl stop -n {} --accept-quorum-loss`, then \
-                 run `paxosctl recover` again",
-                host.name
-            )));
-        }
-        if is_unfinished(found, facts) {
-            let cause = "an earlier `recover` or `restore` was interrupted on this host";
-            return Err(cannot_recover(cause).hint(
-                "nothing was changed. To finish the earlier command, run `paxosctl restore \
-                 --set-aside FILE`. FILE is the backup that the earlier `restore` used, or that the \
-                 earlier `recover` wrote. `paxosctl debug audit` shows who ran that command. If other disks \
-                 were lost since then, remove this host from the inventory instead, because its node has \
-                 never started",
-            ));
-        }
+        ensure_no_new_node(host, found, facts)?;
         if is_prepared(found) {
             continue;
         }
-        if let Some(directory) = &found.data_left_in {
-            let cause = format!("its data is in {directory}, not in {}", host.data_dir.display());
-            return Err(cannot_recover(&cause).hint(
-                "nothing was changed. Restore this host's previous data_dir in the inventory, then \
-                 run `paxosctl recover` again",
-            ));
+        if let Some(identity) = readable_identity(host, found)? {
+            let first = *uuid.get_or_insert(&identity.cluster_uuid);
+            check_identity(host, identity, first)?;
+            holders.push(host);
         }
-        if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
-            return Err(failure.error(Kind::Guard, HEADLINE, host, found));
-        }
-        let (unreadable, remedy) = match &found.data {
-            Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
-                "the data directory has a journal, but no identity file".to_owned(),
-                move_data_away_hint(host),
-            ),
-            Data::Blank => continue,
-            Data::Identity(identity) => {
-                let first = *uuid.get_or_insert(&identity.cluster_uuid);
-                if first != identity.cluster_uuid {
-                    let cause = format!(
-                        "the data belongs to cluster {}, but the data of another host belongs to \
-                         cluster {first}",
-                        identity.cluster_uuid
-                    );
-                    return Err(cannot_recover(&cause).hint(
-                        "nothing was changed. Remove the hosts that hold the older cluster's data \
-                         from the inventory, then run `paxosctl recover` again",
-                    ));
-                }
-                if identity.id != host.id {
-                    let (id_on_disk, id_in_inventory) = (identity.id, host.id);
-                    let cause = format!(
-                        "the data belongs to node id {id_on_disk}, but the inventory says id \
-                         {id_in_inventory}"
-                    );
-                    return Err(cannot_recover(&cause).hint(format!(
-                        "nothing was changed. Set `id = {id_on_disk}` for this host in the \
-                         inventory, then run `paxosctl recover` again"
-                    )));
-                }
-                holders.push(host);
-                continue;
-            }
-            Data::Unidentified { files } => {
-                (describe_unknown_files(*files, host), move_data_away_hint(host))
-            }
-            Data::Unavailable { why } => (why.clone(), IF_LOST_HINT.to_owned()),
-            Data::Broken { output } => (output.clone(), IF_LOST_HINT.to_owned()),
-        };
-        let mut error = cannot_recover(&unreadable);
-        if let Some(failure) = StartFailure::of(host, found)
-            && failure.data() == DataState::MayBeIntact
-        {
-            error = cannot_recover(&failure.cause(host)).hint(failure.repair(host, found));
-        }
-        return Err(error.and_hint(format!(
-            "nothing was changed. This disk may hold the latest writes: run the command again once \
-             its data can be read. Otherwise, {remedy}"
-        )));
     }
     if holders.is_empty() {
-        let error = Error::new(Kind::Guard, HEADLINE)
+        let error = Error::new(Kind::Guard, CANNOT_RECOVER)
             .because("no host in the inventory holds data from the cluster");
         let repairs = replaced_data::repairs(inventory, facts);
         if repairs.is_empty() {
@@ -319,6 +243,101 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
     Ok(holders)
 }
 
+fn cannot_recover(host: &Host, cause: &str) -> Error {
+    Error::new(Kind::Guard, CANNOT_RECOVER).on(&*host.name).because(cause)
+}
+
+/// Fails if a node without the cluster's data runs on the host, or is partly set up on it.
+fn ensure_no_new_node(host: &Host, found: &Facts, facts: &AllFacts) -> Result<()> {
+    if found.process.is_some() && (is_prepared(found) || found.data == Data::Blank) {
+        let cause =
+            "a node is running on this host, but its data directory holds no data from the cluster";
+        return Err(cannot_recover(host, cause).hint(format!(
+            "nothing was changed. If the node is still loading a backup, wait until `paxosctl \
+             status` shows a leader. Otherwise stop it with `paxosctl stop -n {} \
+             --accept-quorum-loss`, then run `paxosctl recover` again",
+            host.name
+        )));
+    }
+    if is_unfinished(found, facts) {
+        let cause = "an earlier `recover` or `restore` was interrupted on this host";
+        return Err(cannot_recover(host, cause).hint(
+            "nothing was changed. To finish the earlier command, run `paxosctl restore \
+             --set-aside FILE`. FILE is the backup that the earlier `restore` used, or that the \
+             earlier `recover` wrote. `paxosctl debug audit` shows who ran that command. If other \
+             disks were lost since then, remove this host from the inventory instead, because its \
+             node has never started",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the identity in the host's data directory, or `None` if the directory is empty. Fails if
+/// the host may hold data that cannot be read.
+fn readable_identity<'a>(host: &Host, found: &'a Facts) -> Result<Option<&'a Identity>> {
+    if let Some(directory) = &found.data_left_in {
+        let cause = format!("its data is in {directory}, not in {}", host.data_dir.display());
+        return Err(cannot_recover(host, &cause).hint(
+            "nothing was changed. Restore this host's previous data_dir in the inventory, then \
+             run `paxosctl recover` again",
+        ));
+    }
+    if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
+        return Err(failure.error(Kind::Guard, CANNOT_RECOVER, host, found));
+    }
+    let (unreadable, remedy) = match &found.data {
+        Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
+            "the data directory has a journal, but no identity file".to_owned(),
+            move_data_away_hint(host),
+        ),
+        Data::Blank => return Ok(None),
+        Data::Identity(identity) => return Ok(Some(identity)),
+        Data::Unidentified { files } => {
+            (describe_unknown_files(*files, host), move_data_away_hint(host))
+        }
+        Data::Unavailable { why } => (why.clone(), IF_LOST_HINT.to_owned()),
+        Data::Broken { output } => (output.clone(), IF_LOST_HINT.to_owned()),
+    };
+    let mut error = cannot_recover(host, &unreadable);
+    if let Some(failure) = StartFailure::of(host, found)
+        && failure.data() == DataState::MayBeIntact
+    {
+        error = cannot_recover(host, &failure.cause(host)).hint(failure.repair(host, found));
+    }
+    Err(error.and_hint(format!(
+        "nothing was changed. This disk may hold the latest writes: run the command again once \
+         its data can be read. Otherwise, {remedy}"
+    )))
+}
+
+/// Fails unless the data belongs to this host's node, and to the cluster with the uuid `first`.
+fn check_identity(host: &Host, identity: &Identity, first: &str) -> Result<()> {
+    if first != identity.cluster_uuid {
+        let cause = format!(
+            "the data belongs to cluster {}, but the data of another host belongs to \
+             cluster {first}",
+            identity.cluster_uuid
+        );
+        return Err(cannot_recover(host, &cause).hint(
+            "nothing was changed. Remove the hosts that hold the older cluster's data \
+             from the inventory, then run `paxosctl recover` again",
+        ));
+    }
+    if identity.id != host.id {
+        let (id_on_disk, id_in_inventory) = (identity.id, host.id);
+        let cause = format!(
+            "the data belongs to node id {id_on_disk}, but the inventory says id \
+             {id_in_inventory}"
+        );
+        return Err(cannot_recover(host, &cause).hint(format!(
+            "nothing was changed. Set `id = {id_on_disk}` for this host in the \
+             inventory, then run `paxosctl recover` again"
+        )));
+    }
+    Ok(())
+}
+
+const CANNOT_RECOVER: &str = "cannot recover the cluster";
 const IF_LOST_HINT: &str = "if the data is lost permanently, remove the host from the inventory";
 
 /// Predicts the host's state after its data has been set aside.
