@@ -248,16 +248,17 @@ pub fn stop(
         if needs_stop(host_facts) {
             steps.push(Step::Stop);
         }
-        let has_anything_to_wipe = host_facts.data != Data::Blank
-            || !host_facts.files.is_empty()
-            || host_facts.ca.is_some()
-            || host_facts.has_orphaned_boot_entry
-            || !host_facts.old_data.is_empty()
-            || host_facts.backup.as_deref().is_some_and(layout::is_restore_file);
+        let has_anything_to_wipe = host_facts.data_dir.content != Data::Blank
+            || !host_facts.installed.files.is_empty()
+            || host_facts.installed.ca.is_some()
+            || host_facts.installed.has_orphaned_boot_entry
+            || !host_facts.data_dir.old_data.is_empty()
+            || host_facts.data_dir.backup.as_deref().is_some_and(layout::is_restore_file);
         if wipe && has_anything_to_wipe {
-            let incarnation = host_facts.identity().map(|identity| identity.incarnation.clone());
+            let incarnation =
+                host_facts.data_dir.identity().map(|identity| identity.incarnation.clone());
             steps.push(Step::BeginWipe);
-            steps.push(Step::Wipe { incarnation, old_data: host_facts.old_data.clone() });
+            steps.push(Step::Wipe { incarnation, old_data: host_facts.data_dir.old_data.clone() });
         }
         Some(HostPlan { steps, ..HostPlan::untouched(host, host_facts) })
     };

@@ -75,7 +75,7 @@ impl Site {
     fn apply(&mut self, plan: &Plan) {
         for host in &plan.hosts {
             if host.steps.iter().any(|step| matches!(step, Step::WriteCa | Step::RemoveCa)) {
-                self.world.of(host.id).ca.clone_from(&host.ca);
+                self.world.of(host.id).installed.ca.clone_from(&host.ca);
             }
             if host.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. })) {
                 configure(self.world.of(host.id), &host.node_toml);
@@ -90,7 +90,7 @@ impl Site {
         let table = ca.issue(&[&host.address]).unwrap().settings(true).to_toml();
         let node_toml = render::node_toml(inventory, host, UUID).unwrap() + &table;
         configure(self.world.of(id), &node_toml);
-        self.world.of(id).ca = Some(ca.clone());
+        self.world.of(id).installed.ca = Some(ca.clone());
         ca
     }
 
@@ -187,12 +187,12 @@ fn one_host_can_neither_replace_the_ca_nor_bring_back_plaintext() {
 #[test]
 fn node_with_lost_or_corrupt_settings_does_not_come_back_with_plaintext() {
     let mut site = Site::encrypted();
-    let settings = site.world.of(1).settings.clone();
+    let settings = site.world.of(1).settings.text.clone();
     configure(site.world.of(1), &format!("{settings}not TOML"));
     assert_eq!(allow_plain(&site.world.plan().unwrap()), [false; 3]);
     assert_eq!(risks_of_up(&site.world), []);
 
-    site.world.of(1).ca = None;
+    site.world.of(1).installed.ca = None;
     site.forge(2);
     assert_plan_rejected(&site.world, &["cannot issue a certificate"], "demo.ca.pem");
 }
@@ -253,5 +253,5 @@ fn hosts_lose_the_ca_key_when_the_inventory_stops_using_it() {
     let mut site = Site::encrypted();
     site.world.inventory.tls = None;
     site.apply(&site.world.plan().unwrap());
-    assert!(site.world.facts.values().all(|host| host.ca.is_none()));
+    assert!(site.world.facts.values().all(|host| host.installed.ca.is_none()));
 }

@@ -32,7 +32,7 @@ fn cluster_with_backups() -> (World, NamedTempFile) {
     let file = add_backup_table(&mut world);
     let settings = backup_job::settings(world.inventory.backup.as_ref().unwrap(), None);
     for facts in world.facts.values_mut() {
-        facts.backup_job = BackupDigests {
+        facts.installed.backup_job = BackupDigests {
             settings: Some(digest::of_bytes(settings.as_bytes())),
             environment: Some(digest::of_bytes(br#"{"KEY":"hunter2"}"#)),
         };
@@ -64,7 +64,7 @@ fn missing_environment_file_keeps_secrets_and_reports_hosts_without_them() {
     drop(file);
     assert!(!world.plan().unwrap().differs());
     world.inventory.backup.as_mut().unwrap().every *= 2;
-    world.of(3).backup_job = BackupDigests::default();
+    world.of(3).installed.backup_job = BackupDigests::default();
     let plan = world.plan().unwrap();
     assert!(matches!(steps_of(&plan, 1)[1], Step::SetUpBackups { changes_environment: false, .. }));
     assert_eq!(steps_of(&plan, 3), []);

@@ -89,7 +89,7 @@ impl Site {
             let mut history = host.history.clone();
             let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
             history.record(author, &host.transition.differences(), host.is_rollback());
-            self.world.of(host.id).history = history;
+            self.world.of(host.id).installed.history = history;
             configure(self.world.of(host.id), &host.node_toml);
         }
         assert!(self.world.plan().unwrap().is_empty());
@@ -151,7 +151,9 @@ fn private_key_is_in_no_plan_history_or_bundle() {
     bundle.add(&site.world.inventory.hosts[0], "node.toml", Ok(item));
     let bundle = String::from_iter(bundle.into_files().into_iter().map(|(_, text)| text));
     assert!(bundle.contains("BEGIN CERTIFICATE"), "{bundle}");
-    let shown = [text(&plan), json, found.history.to_json(), format!("{found:?}"), bundle].concat();
+    let shown =
+        [text(&plan), json, found.installed.history.to_json(), format!("{found:?}"), bundle]
+            .concat();
     assert!(shown.contains("~ certificate: not set -> expires 2"), "{shown}");
     for line in installed(node_toml).unwrap().key.lines().filter(|line| !line.starts_with('-')) {
         assert!(!shown.contains(&line[..20]), "{shown}");

@@ -50,7 +50,9 @@ fn stop_asks_before_it_acts_on_a_node_of_another_cluster() {
     };
     let mut world = World::running();
     assert!(risks_of_stop(&world).is_empty());
-    let Data::Identity(identity) = &mut world.of(2).data else { panic!("n2 has no identity") };
+    let Data::Identity(identity) = &mut world.of(2).data_dir.content else {
+        panic!("n2 has no identity")
+    };
     identity.cluster_uuid = "f00d".to_owned();
     assert_eq!(risks_of_stop(&world), ["acts on n2, whose node belongs to cluster f00d"]);
     world.inventory.cluster.name = "staging".to_owned();

@@ -19,13 +19,13 @@ fn changed(releases: [&str; 3]) -> World {
     for (id, pair) in (1..).zip(releases) {
         let facts = world.of(id);
         let (present, previous) = pair.split_at(1);
-        facts.releases = vec![previous.repeat(12)];
+        facts.installed.releases = vec![previous.repeat(12)];
         select_release(facts, present);
         configure(facts, SETTINGS);
         let text = SETTINGS.to_owned();
         let deployment =
-            Deployment { release: previous.repeat(12), ..facts.current.clone().unwrap() };
-        facts.previous = Some(PreviousDeployment { deployment, text });
+            Deployment { release: previous.repeat(12), ..facts.installed.current.clone().unwrap() };
+        facts.installed.previous = Some(PreviousDeployment { deployment, text });
         facts.supervisor.boot = Boot::System;
     }
     world
@@ -62,12 +62,12 @@ fn rollback_restarts_only_upgraded_nodes() {
     assert_eq!(rolled_back_nodes(&changed(["ba", "ac", "ac"])), ["n1"]);
     // A rollback was interrupted after n1 and n2, so only n3 still needs a restart.
     let mut world = changed(["aa", "aa", "ba"]);
-    world.of(1).previous = None;
+    world.of(1).installed.previous = None;
     assert_eq!(rolled_back_nodes(&world), ["n3"]);
     // Only n3 has a new paxos-host. The other nodes were last changed by an earlier deployment.
     let mut world = changed(["aa", "aa", "aa"]);
-    world.of(1).previous.as_mut().unwrap().deployment.agent = "older".to_owned();
-    world.of(3).current.as_mut().unwrap().agent = "new".to_owned();
+    world.of(1).installed.previous.as_mut().unwrap().deployment.agent = "older".to_owned();
+    world.of(3).installed.current.as_mut().unwrap().agent = "new".to_owned();
     assert_eq!(rolled_back_nodes(&world), ["n3"]);
     // All nodes run the same release, but n2 has new settings, so only n2 is rolled back.
     let mut world = changed(["ac", "aa", "ac"]);
@@ -139,7 +139,7 @@ fn rollback_compares_releases_across_architectures() {
     ~ n3  restart the node
     ! the current release remains installed on n1,n2. To roll back there too, run `paxosctl rollback -n n1,n2`
     ");
-    world.of(3).previous = None;
+    world.of(3).installed.previous = None;
     assert!(roll_back(&world).unwrap_err().to_string().contains("different releases"));
 }
 
@@ -148,7 +148,7 @@ fn rollback_to_different_releases_is_rejected() {
     // n1 was already rolled back, so it has no previous release. n2 and n3 would roll back to the
     // older release c.
     let mut world = changed(["aa", "ac", "ac"]);
-    world.of(1).previous = None;
+    world.of(1).installed.previous = None;
     for world in [world, changed(["ba", "ba", "bc"]), changed(["ab", "ba", "ba"])] {
         let error = roll_back(&world).unwrap_err();
         assert!(error.to_string().contains("different releases"), "{error}");
@@ -200,16 +200,16 @@ fn a_start_uses_what_is_installed() {
     Plan: start 1 node with the installed release and settings.
     ");
     // n2's disk is not mounted yet, so its data directory is empty.
-    let data = std::mem::take(&mut world.of(2).data);
+    let data = std::mem::take(&mut world.of(2).data_dir.content);
     let error = start(&world).unwrap_err();
     assert!(error.advice().to_string().contains("a volume that is not mounted"), "{error:?}");
     world.of(2).problems = data_problem("/var/lib/paxos", Cause::Unmounted);
     let error = start(&world).unwrap_err();
     assert!(error.advice().to_string().contains("run `mount -a`"), "{error:?}");
-    world.of(2).data = data;
+    world.of(2).data_dir.content = data;
     world.of(2).problems.clear();
 
-    world.of(2).current = None;
+    world.of(2).installed.current = None;
     assert!(start(&world).unwrap_err().to_string().contains("no node is installed"));
 }
 
@@ -261,8 +261,8 @@ fn up_of_selected_nodes_changes_no_other_node() {
 #[test]
 fn data_left_in_a_previous_directory_is_found() {
     let mut world = World::running();
-    world.of(2).data = Data::Blank;
-    world.of(2).data_left_in = Some("/old".to_owned());
+    world.of(2).data_dir.content = Data::Blank;
+    world.of(2).data_dir.left_in = Some("/old".to_owned());
     // The path `/old` comes from the host and is untrusted, so the suggested command must not
     // contain it.
     let hint = "--as-node -- 'cp -a OLD/. /var/lib/paxos && sync && rm OLD/identity'`";

@@ -48,7 +48,7 @@ fn up_and_add_suggest_replace_which_also_works_after_add() {
         assert_eq!(voters_after_replacement(&world), ["n1", "n2", "n4"]);
 
         let mut n4 = world.facts[&1].clone();
-        n4.data = Data::Identity(identity(4));
+        n4.data_dir.content = Data::Identity(identity(4));
         world.facts.insert(4, n4);
         members(&mut world, &[1, 2, 3, 4].map(|id| (id, MemberRole::Voter)));
         assert_eq!(voters_after_replacement(&world), ["n1", "n2", "n4"]);

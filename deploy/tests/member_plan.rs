@@ -29,8 +29,8 @@ pub(crate) fn rewrite(world: &mut World, change: impl Fn(&str) -> String) {
     let directory = std::path::Path::new("/tmp");
     world.inventory = hosts::parse(&text, "demo.toml", directory).unwrap();
     let copy = deploy::digest::of_bytes(text.as_bytes());
-    for facts in world.facts.values_mut().filter(|facts| !facts.files.is_empty()) {
-        facts.files.insert("inventory.toml".to_owned(), copy.clone());
+    for facts in world.facts.values_mut().filter(|facts| !facts.installed.files.is_empty()) {
+        facts.installed.files.insert("inventory.toml".to_owned(), copy.clone());
     }
 }
 
@@ -78,7 +78,7 @@ fn start_n4(world: &mut World) {
 
 fn start_n4_as(world: &mut World, name: &str) {
     let mut facts = world.facts[&1].clone();
-    facts.data = Data::Identity(identity(4));
+    facts.data_dir.content = Data::Identity(identity(4));
     let host = world.inventory.host(name).unwrap();
     let node_toml = deploy::artifacts::render::node_toml(&world.inventory, host, UUID).unwrap();
     configure(&mut facts, &node_toml);
@@ -127,14 +127,14 @@ fn assert_rejected(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
 #[test]
 fn host_with_leftovers_from_a_restore_is_not_added() {
     let mut world = serving();
-    world.of(4).backup = Some("backup-0123456789ab".to_owned());
+    world.of(4).data_dir.backup = Some("backup-0123456789ab".to_owned());
     assert_rejected(
         add(&world, "n4"),
         Kind::Guard,
         &["interrupted `restore`", "backup-0123456789ab'`"],
     );
     // The host must not be able to inject another path into the suggested command.
-    world.of(4).backup = Some("backup-/../identity".to_owned());
+    world.of(4).data_dir.backup = Some("backup-/../identity".to_owned());
     assert_rejected(add(&world, "n4"), Kind::Guard, &["'rm /var/lib/paxos/FILE'"]);
 }
 
@@ -240,7 +240,7 @@ fn host_with_a_new_id_stops_its_previous_node_first() {
         text.replace("name = \"n3\"\nid = 3\n", "name = \"n4\"\nid = 4\n")
     });
     let mut wiped = world.facts.remove(&3).unwrap();
-    wiped.data = Data::Blank;
+    wiped.data_dir.content = Data::Blank;
     world.facts.insert(4, wiped);
     insta::assert_snapshot!(text(&replace(&world, "n3", "n4").unwrap()), @r"
     + n4  (voter, id 4)
@@ -257,7 +257,7 @@ fn host_with_a_new_id_stops_its_previous_node_first() {
     ");
     assert_rejected(add(&world, "n4"), Kind::Guard, &["same peer address", "member replace n3 n4"]);
     // If the machine still has n3's data, the replacement is rejected.
-    world.of(4).data = Data::Identity(identity(3));
+    world.of(4).data_dir.content = Data::Identity(identity(3));
     let words = ["node id 3", "member remove n3", "a different data_dir"];
     assert_rejected(replace(&world, "n3", "n4"), Kind::Guard, &words);
 }
@@ -335,26 +335,26 @@ fn unsafe_change_is_rejected_with_a_hint() {
     );
 
     let mut world = serving();
-    world.of(4).data = Data::Unidentified { files: 7 };
+    world.of(4).data_dir.content = Data::Unidentified { files: 7 };
     assert_rejected(
         add(&world, "n4"),
         Kind::Guard,
         &["7 files", "--as-node -- 'cd /var/lib/paxos &&"],
     );
-    world.of(4).data = Data::Identity(deploy::discovery::facts::Identity {
+    world.of(4).data_dir.content = Data::Identity(deploy::discovery::facts::Identity {
         cluster_uuid: "ff".to_owned(),
         ..identity(4)
     });
     assert_rejected(add(&world, "n4"), Kind::Guard, &["cluster ff"]);
-    world.of(4).data = Data::Identity(identity(4));
-    world.of(4).is_removed = true;
+    world.of(4).data_dir.content = Data::Identity(identity(4));
+    world.of(4).data_dir.is_removed = true;
     assert_rejected(add(&world, "n4"), Kind::Usage, &["cannot be reused", "id = 10"]);
 
     // n3 has lost its disk. It can rejoin only with a new id.
     let mut world = serving();
     stop(&mut world, 3);
-    world.of(3).data = Data::Blank;
-    world.of(3).data_volume = deploy::protocol::Volume::Same;
+    world.of(3).data_dir.content = Data::Blank;
+    world.of(3).data_dir.volume = deploy::protocol::Volume::Same;
     assert_rejected(add(&world, "n3"), Kind::Guard, &["holds no data", "member rebuild n3"]);
 
     // While n3 is down, removing another voter must be rejected. Without a leader, every change

@@ -53,9 +53,10 @@ impl Case {
             facts.machine.boot_id = id.to_string();
             facts.supervisor.boot = Boot::Cron;
             facts.supervisor.available_boot = Boot::Cron;
-            facts.releases.push("0".repeat(12));
-            let deployment = deployment("0", &facts.settings);
-            facts.previous = Some(PreviousDeployment { deployment, text: facts.settings.clone() });
+            facts.installed.releases.push("0".repeat(12));
+            let deployment = deployment("0", &facts.settings.text);
+            facts.installed.previous =
+                Some(PreviousDeployment { deployment, text: facts.settings.text.clone() });
         }
         case
     }
@@ -68,14 +69,14 @@ impl Case {
         let mark =
             digest::of_bytes(role::settings::owner_marker(&world.inventory, host).as_bytes());
         let mut facts = Facts {
-            files: [(layout::COMPANION.to_owned(), mark)].into(),
-            data: Data::Identity(identity(host.id)),
             process: Some(process(100, current.clone())),
-            current: Some(current),
             status: None,
             service_status: Some(Status::default()),
             ..world.facts[&1].clone()
         };
+        facts.installed.files = [(layout::COMPANION.to_owned(), mark)].into();
+        facts.installed.current = Some(current);
+        facts.data_dir.content = Data::Identity(identity(host.id));
         facts.supervisor.setup = Some(setup);
         world.facts = AllFacts::from([(host.id, facts)]);
         self.install_settings(|_, _| ());
@@ -90,15 +91,15 @@ impl Case {
     fn install_settings(&mut self, edit: impl Fn(&mut hosts::Inventory, &mut Host)) -> [Values; 2] {
         let (mut inventory, mut host) = (self.world.inventory.clone(), self.host.clone());
         edit(&mut inventory, &mut host);
-        let before = self.facts().values.clone();
+        let before = self.facts().settings.values.clone();
         let text = role::settings_toml(&inventory, &host, None, Some(UUID)).unwrap();
         configure(self.facts(), &text);
-        [before, self.facts().values.clone()]
+        [before, self.facts().settings.values.clone()]
     }
 
     fn record_change_by_bob(&mut self, [before, after]: [Values; 2], is_rollback: bool) {
         let author = Author { who: "bob".into(), when: "noon".into() };
-        self.facts().history.record(author, &before.diff(&after), is_rollback);
+        self.facts().installed.history.record(author, &before.diff(&after), is_rollback);
     }
 
     fn provoke(&mut self, kind: RiskKind) {
@@ -109,8 +110,8 @@ impl Case {
                     release.version = "0.4.0".parse().ok();
                 }
                 for facts in self.world.facts.values_mut() {
-                    facts.versions.insert("a".repeat(12), "0.10.0".parse().unwrap());
-                    facts.versions.insert("0".repeat(12), "0.9.0".parse().unwrap());
+                    facts.installed.versions.insert("a".repeat(12), "0.10.0".parse().unwrap());
+                    facts.installed.versions.insert("0".repeat(12), "0.9.0".parse().unwrap());
                 }
             }
             RiskKind::Disconnect => {
@@ -122,8 +123,8 @@ impl Case {
             RiskKind::EmptyCluster | RiskKind::VolatileStorage => {
                 for facts in self.world.facts.values_mut() {
                     *facts = Facts { arch: facts.arch.clone(), ..Facts::default() };
-                    facts.has_orphaned_boot_entry = kind == RiskKind::EmptyCluster;
-                    facts.volatile_data_dir =
+                    facts.installed.has_orphaned_boot_entry = kind == RiskKind::EmptyCluster;
+                    facts.data_dir.volatile =
                         (kind == RiskKind::VolatileStorage).then_some(Volatile::InMemory);
                 }
             }
@@ -133,13 +134,13 @@ impl Case {
             }
             RiskKind::MissingData => {
                 stop(self.facts());
-                self.facts().data = Data::Blank;
+                self.facts().data_dir.content = Data::Blank;
             }
             // Only nodes record which volume holds their data. Here, the volume is unmounted, and
             // the directory underneath the mount point holds a stale copy of the data.
             RiskKind::UnmountedVolume if self.host.is_node() => {
                 stop(self.facts());
-                self.facts().data_volume = Volume::NotMounted { mount_point: "/var".into() };
+                self.facts().data_dir.volume = Volume::NotMounted { mount_point: "/var".into() };
             }
             RiskKind::UnmountedVolume => {}
             RiskKind::Lockout => _ = self.install_settings(|_, host| host.client_port = 7000),
@@ -147,7 +148,9 @@ impl Case {
                 self.host.listen = [0, 0, 0, 0].into();
                 self.install_settings(|_, host| host.listen = [127, 0, 0, 1].into());
             }
-            RiskKind::NoBackups => self.facts().backup_job.settings = Some("digest".to_owned()),
+            RiskKind::NoBackups => {
+                self.facts().installed.backup_job.settings = Some("digest".to_owned())
+            }
             RiskKind::OtherCluster if self.host.is_node() => {
                 self.install_settings(|inventory, _| inventory.cluster.name = "other".to_owned());
             }
@@ -232,7 +235,7 @@ fn stop(facts: &mut Facts) {
 fn prepare_nodes(all: &mut AllFacts, operation: Operation<'_>) {
     let position = Position { slot: 101, node: 2, start: 1, batch: 7, index: 3 };
     let crash = Crash { position, command: "LREM".into(), time_ms: 1, cause: Cause::OutOfMemory };
-    for facts in all.values_mut().filter(|facts| facts.has_settings()) {
+    for facts in all.values_mut().filter(|facts| facts.installed.has_settings()) {
         match operation {
             Operation::Restore { .. } => stop(facts),
             Operation::Skip { .. } => {
@@ -382,7 +385,8 @@ fn busy_gateway() -> Case {
     facts.supervisor.can_start_alongside = true;
     facts.supervisor.is_outdated = true;
     facts.offered_agent = "c".repeat(12);
-    facts.previous.as_mut().unwrap().deployment.setup = facts.current.clone().unwrap().setup;
+    facts.installed.previous.as_mut().unwrap().deployment.setup =
+        facts.installed.current.clone().unwrap().setup;
     case
 }
 
@@ -449,7 +453,7 @@ fn older_inventory_shows_the_receiver_that_it_would_remove() {
 fn removal_of_the_last_receiver_is_a_risk_without_a_history() {
     let mut case = Case::new(Role::Monitor);
     case.provoke(RiskKind::UndoOthers);
-    case.facts().history = Default::default();
+    case.facts().installed.history = Default::default();
     assert_eq!(case.plan(UP).unwrap().unwrap().risks.first().unwrap().kind, RiskKind::UndoOthers);
 }
 
@@ -523,7 +527,7 @@ fn monitor_that_is_not_restarted_keeps_the_receivers_that_a_custom_config_replac
 fn new_data_dir_of_a_service_cannot_be_combined_with_a_new_release() {
     let mut case = Case::new(Role::Gateway);
     case.host.data_dir = "/srv/new".into();
-    case.facts().data = Data::Blank;
+    case.facts().data_dir.content = Data::Blank;
     assert!(case.plan(UP).unwrap().is_ok());
     use_release(&mut case.world, "b");
     assert!(case.plan(UP).unwrap().unwrap_err().to_string().contains("could not be rolled back"));

@@ -42,7 +42,7 @@ pub(crate) fn record(world: &mut World, plan: &Plan, who: &str) {
         let mut history = host.history.clone();
         let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
         history.record(author, &host.transition.differences(), host.is_rollback());
-        world.of(host.id).history = History::parse(&history.to_json()).unwrap();
+        world.of(host.id).installed.history = History::parse(&history.to_json()).unwrap();
     }
 }
 
@@ -58,9 +58,10 @@ pub(crate) fn up(world: &mut World, who: &str) {
         );
         let found = world.of(host.id);
         found.supervisor.setup = Some(setup);
-        let deployment = found.current.clone().unwrap();
-        found.previous = Some(PreviousDeployment { deployment, text: found.settings.clone() });
-        found.current.clone_from(&host.deployment);
+        let deployment = found.installed.current.clone().unwrap();
+        found.installed.previous =
+            Some(PreviousDeployment { deployment, text: found.settings.text.clone() });
+        found.installed.current.clone_from(&host.deployment);
         configure(found, &host.node_toml);
         select_release(found, &release.name()[..1]);
     }
@@ -234,12 +235,12 @@ fn history_from_a_hostile_host_is_bounded_and_hides_nothing() {
     // n1 forges its history in two ways: it gives the author a name that imitates a hint, and it
     // appends a newer change that the plan would not undo.
     let mut forged: serde_json::Value =
-        serde_json::from_str(&world.of(1).history.to_json()).unwrap();
+        serde_json::from_str(&world.of(1).installed.history.to_json()).unwrap();
     forged["changes"][0]["author"]["who"] = "x\nhint: `reboot`".into();
     let kept = r#"{"author":{"who":"x","when":""},"differences":[{"key":{"setting":"id"},"old":"0","new":"1"}]}"#;
-    world.of(2).history = History::parse(&forged.to_string()).unwrap();
+    world.of(2).installed.history = History::parse(&forged.to_string()).unwrap();
     forged["changes"].as_array_mut().unwrap().push(serde_json::from_str(kept).unwrap());
-    world.of(1).history = History::parse(&forged.to_string()).unwrap();
+    world.of(1).installed.history = History::parse(&forged.to_string()).unwrap();
     world.inventory = older;
     assert_eq!(
         undone(&world, "bob"),
@@ -255,6 +256,6 @@ fn history_forgets_old_changes() {
         allow(&mut world, &format!("10.1.{round}.0/24"));
         up(&mut world, "ann");
     }
-    let history = world.of(1).history.to_json();
+    let history = world.of(1).installed.history.to_json();
     assert!(history.contains("10.1.59.0") && !history.contains("10.1.0.0"), "{history}");
 }

@@ -53,7 +53,7 @@ fn a_killed_node_is_only_started() {
 fn pitfall_96_running_binary_is_compared_with_the_release() {
     let mut world = World::running();
     world.of(3).process.as_mut().unwrap().release = "b".repeat(12);
-    world.of(3).releases.push("b".repeat(12));
+    world.of(3).installed.releases.push("b".repeat(12));
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n3  record the change in the host's history
     ~ n3  restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa
@@ -68,10 +68,10 @@ fn pitfall_90_interrupted_first_up_continues() {
     // which proves that no node has ever started, so `up` can still format n3.
     let mut world = World::running();
     for id in [1, 2, 3] {
-        world.of(id).files.remove("members.toml");
+        world.of(id).installed.files.remove("members.toml");
         world.of(id).process = None;
     }
-    world.of(3).data = Data::Blank;
+    world.of(3).data_dir.content = Data::Blank;
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     + n3  (voter, id 3)
     + n3        create the node's identity and key (first time only)
@@ -178,10 +178,10 @@ fn confirmed_restart_does_not_allow_a_start_with_a_new_release() {
 #[test]
 fn a_node_that_lost_its_disk_is_never_formatted_again() {
     let mut world = World::running();
-    world.of(2).data = Data::Blank;
+    world.of(2).data_dir.content = Data::Blank;
     world.of(2).process = None;
     assert_plan_rejected(&world, &["n2", "holds no data", "the cause is unknown"], "mount it");
-    world.of(2).data_volume = deploy::protocol::Volume::Same;
+    world.of(2).data_dir.volume = deploy::protocol::Volume::Same;
     assert_plan_rejected(
         &world,
         &["n2", "holds no data", "already exists", "n1"],
@@ -194,10 +194,10 @@ fn interrupted_wipe_must_be_finished_first() {
     let mut world = World::running();
     for id in [1, 2, 3] {
         world.of(id).process = None;
-        world.of(id).files.insert("wiping".to_owned(), digest::of_bytes(b""));
+        world.of(id).installed.files.insert("wiping".to_owned(), digest::of_bytes(b""));
     }
-    world.of(1).data = Data::Blank;
-    world.of(1).files.clear();
+    world.of(1).data_dir.content = Data::Blank;
+    world.of(1).installed.files.clear();
     assert_plan_rejected(
         &world,
         &["`paxosctl destroy` was interrupted"],
@@ -213,41 +213,43 @@ fn destroy_names_old_data_and_leaves_none_in_a_previous_data_directory() {
         plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true)
     };
     // Old data and backups are all that is left of these nodes.
-    world.of(1).old_data.push("/var/lib/paxos/replaced-20260102T030405Z".to_owned());
-    world.of(2).backup = Some("backup-0123456789ab".to_owned());
-    world.of(3).backup = Some("backup-of-the-operator".to_owned());
+    world.of(1).data_dir.old_data.push("/var/lib/paxos/replaced-20260102T030405Z".to_owned());
+    world.of(2).data_dir.backup = Some("backup-0123456789ab".to_owned());
+    world.of(3).data_dir.backup = Some("backup-of-the-operator".to_owned());
     let output = text(&destroy(&world).unwrap());
     assert!(output.contains("old data in /var/lib/paxos/replaced-20260102T030405Z"), "{output}");
     assert!(output.contains("remove the data of 2 nodes") && !output.contains("n3"), "{output}");
-    world.of(3).data_left_in = Some("/srv/old".to_owned());
+    world.of(3).data_dir.left_in = Some("/srv/old".to_owned());
     assert!(destroy(&world).unwrap_err().to_string().contains("still in /srv/old"));
 }
 
 #[test]
 fn foreign_and_unreadable_data_is_rejected() {
     let mut world = World::running();
-    world.of(2).data = Data::Unidentified { files: 7 };
+    world.of(2).data_dir.content = Data::Unidentified { files: 7 };
     assert_plan_rejected(
         &world,
         &["n2", "7 files"],
         "Check that the disk for /var/lib/paxos is mounted",
     );
-    world.of(2).data = Data::Unavailable { why: "it was interrupted".to_owned() };
+    world.of(2).data_dir.content = Data::Unavailable { why: "it was interrupted".to_owned() };
     assert_plan_rejected(&world, &["n2", "interrupted"], "Run this command again");
     let mut world = World::new();
-    world.of(2).data = Data::Unidentified { files: 7 };
+    world.of(2).data_dir.content = Data::Unidentified { files: 7 };
     assert_plan_rejected(&world, &["n2", "7 files"], "move it away");
 
     let mut world = World::running();
-    world.of(2).data = Data::Broken { output: "identity: bad checksum at byte 12".to_owned() };
+    world.of(2).data_dir.content =
+        Data::Broken { output: "identity: bad checksum at byte 12".to_owned() };
     assert_plan_rejected(&world, &["n2", "bad checksum at byte 12"], "nothing was changed");
 
     let mut world = World::running();
-    world.of(3).data = Data::Identity(Identity { cluster_uuid: "ff".to_owned(), ..identity(3) });
+    world.of(3).data_dir.content =
+        Data::Identity(Identity { cluster_uuid: "ff".to_owned(), ..identity(3) });
     assert_plan_rejected(&world, &["n3", "cluster ff", UUID], "a different data_dir");
 
     let mut world = World::running();
-    world.of(3).data = Data::Identity(identity(9));
+    world.of(3).data_dir.content = Data::Identity(identity(9));
     assert_plan_rejected(&world, &["n3", "node id 9"], "a different data_dir");
 }
 
@@ -259,8 +261,9 @@ fn a_host_that_lost_its_deploy_dir_is_reinstalled() {
     let mut world = World::running();
     let lose = |world: &mut World, id| {
         let facts = world.of(id);
-        facts.files.retain(|name, _| name == "members.toml");
-        (facts.releases, facts.current, facts.process) = (Vec::new(), None, None);
+        facts.installed.files.retain(|name, _| name == "members.toml");
+        (facts.installed.releases, facts.installed.current, facts.process) =
+            (Vec::new(), None, None);
         facts.supervisor = SupervisorState::default();
     };
     lose(&mut world, 2);
@@ -287,7 +290,7 @@ fn a_host_that_lost_its_deploy_dir_is_reinstalled() {
         (identity(3), "node id 3"),
     ] {
         let mut world = World { facts: world.facts.clone(), ..World::running() };
-        world.of(2).data = Data::Identity(data);
+        world.of(2).data_dir.content = Data::Identity(data);
         assert_plan_rejected(&world, &["n2", says], "a different data_dir");
     }
     // All hosts have lost their deploy directories, so no host can confirm that the data belongs to
@@ -300,7 +303,7 @@ fn a_host_that_lost_its_deploy_dir_is_reinstalled() {
     );
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true).unwrap_err();
-    world.of(1).files.insert("inventory.toml".to_owned(), digest::of_bytes(b""));
+    world.of(1).installed.files.insert("inventory.toml".to_owned(), digest::of_bytes(b""));
     assert!(text(&world.plan().unwrap()).contains("3 hosts to update, 0 nodes to restart"));
 }
 
@@ -316,7 +319,7 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
     let foreign = Identity { cluster_uuid: "ff".to_owned(), ..identity(2) };
     for data in [Data::Unidentified { files: 3 }, Data::Identity(foreign)] {
         let mut facts = world.facts.clone();
-        facts.get_mut(&2).unwrap().data = data;
+        facts.get_mut(&2).unwrap().data_dir.content = data;
         let rejected = down(&facts, true).unwrap_err();
         assert_eq!((rejected.kind, rejected.host.as_deref()), (deploy::Kind::Guard, Some("n2")));
         // `stop` removes no data, so it is allowed even if the data is not ours.
@@ -329,9 +332,9 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
 #[test]
 fn interrupted_up_with_wrong_addresses_can_be_wiped() {
     let mut world = World::new();
-    world.of(1).data = Data::Identity(identity(1));
-    world.of(2).data = Data::Identity(identity(3));
-    world.of(1).files.insert("node.toml".to_owned(), "e".repeat(64));
+    world.of(1).data_dir.content = Data::Identity(identity(1));
+    world.of(2).data_dir.content = Data::Identity(identity(3));
+    world.of(1).installed.files.insert("node.toml".to_owned(), "e".repeat(64));
     assert_plan_rejected(&world, &["n2", "node id 3"], "`paxosctl destroy` to remove");
     let down = |world: &World| {
         let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
@@ -340,7 +343,7 @@ fn interrupted_up_with_wrong_addresses_can_be_wiped() {
     assert_eq!(down(&world).unwrap().hosts.iter().filter(|host| !host.steps.is_empty()).count(), 2);
     // n1 has a member list, so its node may have started and may hold data. In that case, `destroy`
     // must reject an inventory with wrong addresses.
-    world.of(1).files.insert("members.toml".to_owned(), "e".repeat(64));
+    world.of(1).installed.files.insert("members.toml".to_owned(), "e".repeat(64));
     assert!(down(&world).is_err());
 }
 
@@ -350,11 +353,11 @@ fn new_addresses_are_found_while_all_nodes_are_down() {
     let previous = world.inventory.text.replace("10.0.0.1", "10.9.9.1");
     for id in [1, 2, 3] {
         world.of(id).process = None;
-        world.of(id).previous_inventory.clone_from(&previous);
+        world.of(id).installed.inventory.clone_from(&previous);
     }
     let plan = text(&world.plan().unwrap());
     assert!(plan.contains("clients 10.9.9.12:6379 -> 10.0.0.12:6379"), "{plan}");
-    world.of(2).previous_inventory.clear();
+    world.of(2).installed.inventory.clear();
     assert!(!text(&world.plan().unwrap()).contains("10.9.9.12"));
 }
 
@@ -445,9 +448,15 @@ fn stopped_node_is_deployed_unconfirmed_only_if_it_can_roll_back() {
         activation
     };
     assert_eq!(activation(|_| ()), Activation::Unconfirmed);
-    assert_eq!(activation(|facts| facts.releases.clear()), Activation::Immediate);
-    assert_eq!(activation(|facts| drop(facts.files.remove("node.toml"))), Activation::Immediate);
-    assert_eq!(activation(|facts| drop(facts.files.remove("access.toml"))), Activation::Immediate);
+    assert_eq!(activation(|facts| facts.installed.releases.clear()), Activation::Immediate);
+    assert_eq!(
+        activation(|facts| drop(facts.installed.files.remove("node.toml"))),
+        Activation::Immediate
+    );
+    assert_eq!(
+        activation(|facts| drop(facts.installed.files.remove("access.toml"))),
+        Activation::Immediate
+    );
 }
 
 /// The displayed plan must match `Plan::schedule`, which is the order that the executor follows. n1

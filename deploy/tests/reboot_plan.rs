@@ -104,11 +104,11 @@ fn reboot_is_rejected_for_the_local_machine_or_a_node_that_would_not_restart() {
     assert_rejected(|it| it.supervisor.boot = Boot::None, "nothing would start");
     assert_rejected(|it| it.supervisor.available_boot = Boot::None, "nothing would start");
     assert_rejected(|it| it.supervisor.is_stopped = true, "nothing would start");
-    assert_rejected(|it| it.current = None, "cannot start the node");
-    assert_rejected(|it| it.has_invalid_settings = true, "access.toml");
-    assert_rejected(|it| it.data = Data::Blank, "is no longer in");
+    assert_rejected(|it| it.installed.current = None, "cannot start the node");
+    assert_rejected(|it| it.installed.has_invalid_settings = true, "access.toml");
+    assert_rejected(|it| it.data_dir.content = Data::Blank, "is no longer in");
     assert_rejected(
-        |it| it.data = Data::Broken { output: "bad identity".to_owned() },
+        |it| it.data_dir.content = Data::Broken { output: "bad identity".to_owned() },
         "bad identity",
     );
     assert_rejected(

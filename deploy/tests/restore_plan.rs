@@ -4,7 +4,7 @@ use crate::world::{UUID, World, assert_plan_rejected, identity, process, text};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::render;
 use deploy::digest;
-use deploy::discovery::facts::{Data, Facts, Identity, SETTINGS};
+use deploy::discovery::facts::{Data, Facts, Identity, SETTINGS, Settings};
 use deploy::manage::lost_members;
 use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
 use deploy::protocol::SupervisorState;
@@ -72,7 +72,7 @@ fn interrupted_restore_is_finished_by_the_next_one() {
     ] {
         let mut world = World::new();
         for (id, state) in (1..).zip(states.clone()) {
-            world.of(id).backup = state;
+            world.of(id).data_dir.backup = state;
         }
         assert_plan_rejected(
             &world,
@@ -88,7 +88,7 @@ fn interrupted_restore_is_finished_by_the_next_one() {
     // All hosts have the backup, so `up` may start the nodes.
     let mut world = World::new();
     for id in [1, 2, 3] {
-        world.of(id).backup = ready.clone();
+        world.of(id).data_dir.backup = ready.clone();
     }
     world.plan().unwrap();
 }
@@ -99,7 +99,7 @@ fn majority_lost() -> World {
     let mut world = World::running();
     world.facts.values_mut().for_each(|facts| facts.process = None);
     *world.of(1) = Facts { arch: "x86_64".to_owned(), ..Facts::default() };
-    world.of(2).data = Data::Blank;
+    world.of(2).data_dir.content = Data::Blank;
     world
 }
 
@@ -120,42 +120,47 @@ fn simulate_step(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World)
     let (settings, access) = config::split_node_toml(&planned.node_toml);
     let inventory = digest::of_bytes(world.inventory.text.as_bytes());
     let found = world.of(planned.id);
-    let mut write = |name: &str, digest: String| drop(found.files.insert(name.to_owned(), digest));
+    let mut write =
+        |name: &str, digest: String| drop(found.installed.files.insert(name.to_owned(), digest));
     match step {
         Step::Record => {}
         Step::Deploy { .. } => {
             write(SETTINGS, digest::of_bytes(settings.as_bytes()));
-            found.current.clone_from(&planned.deployment);
-            let has_access = found.files.contains_key("access.toml");
-            found.set_node_toml(if has_access { &planned.node_toml } else { settings });
+            found.installed.current.clone_from(&planned.deployment);
+            let has_access = found.installed.files.contains_key("access.toml");
+            found.settings =
+                Settings::parse(if has_access { &planned.node_toml } else { settings });
         }
         Step::WriteAccess { .. } => {
             write("access.toml", digest::of_bytes(access.as_bytes()));
-            found.set_node_toml(&planned.node_toml);
+            found.settings = Settings::parse(&planned.node_toml);
         }
         Step::WriteInitialMembers => write("members.toml", "e".repeat(64)),
         Step::CopyInventory => write("inventory.toml", inventory),
         Step::SetAside => {
-            found.files.retain(|name, _| name == "inventory.toml");
-            found.current = None;
-            found.settings.clear();
-            found.values = Default::default();
-            found.data = Data::Blank;
-            found.backup = Some("backup-unfinished".to_owned());
-            found.missing_backup = Some(backup_file().name());
-            found.replaced_by.push(backup_file().name());
+            found.installed.files.retain(|name, _| name == "inventory.toml");
+            found.installed.current = None;
+            found.settings.text.clear();
+            found.settings.values = Default::default();
+            found.data_dir.content = Data::Blank;
+            found.data_dir.backup = Some("backup-unfinished".to_owned());
+            found.data_dir.missing_backup = Some(backup_file().name());
+            found.data_dir.replaced_by.push(backup_file().name());
         }
-        Step::CopyBackup(file) => (found.backup, found.missing_backup) = (Some(file.name()), None),
-        Step::Upload { release, .. } => found.releases.push(release.clone()),
+        Step::CopyBackup(file) => {
+            (found.data_dir.backup, found.data_dir.missing_backup) = (Some(file.name()), None)
+        }
+        Step::Upload { release, .. } => found.installed.releases.push(release.clone()),
         Step::SetUpSupervisor { .. } => found.supervisor.setup = Some(setup),
         Step::Format => {
             let cluster_uuid = uuid.to_owned();
-            found.data = Data::Identity(Identity { cluster_uuid, ..identity(planned.id) });
+            found.data_dir.content =
+                Data::Identity(Identity { cluster_uuid, ..identity(planned.id) });
         }
         Step::Start => {
-            found.backup = None;
+            found.data_dir.backup = None;
             found.supervisor.is_agent_running = true;
-            found.process = Some(process(7, found.current.clone().unwrap()));
+            found.process = Some(process(7, found.installed.current.clone().unwrap()));
         }
         other => panic!("`restore` has no such step: {other:?}"),
     }
@@ -190,7 +195,7 @@ fn interrupted_recover_is_finished_by_the_next_one() {
             let plan = restore_as(&first, &world, true).unwrap();
             let is_interrupted = simulate_steps(&plan, count, is_reversed, &mut world);
             let all_run = world.facts.values().all(|facts| facts.process.is_some());
-            if world.facts.values().all(|facts| facts.replaced_by.is_empty()) {
+            if world.facts.values().all(|facts| facts.data_dir.replaced_by.is_empty()) {
                 // No data has been set aside yet, so the next `recover` starts over by reading n3's
                 // disk.
                 assert_eq!(plan::interrupted_restore(&world.facts), None);
@@ -210,10 +215,10 @@ fn interrupted_recover_is_finished_by_the_next_one() {
                 }
             };
             simulate_steps(&rest, usize::MAX, is_reversed, &mut world);
-            let uuid = &world.facts[&1].identity().unwrap().cluster_uuid;
+            let uuid = &world.facts[&1].data_dir.identity().unwrap().cluster_uuid;
             for facts in world.facts.values() {
                 assert!(facts.process.is_some(), "after {count} steps");
-                assert_eq!(facts.identity().unwrap().cluster_uuid, *uuid);
+                assert_eq!(facts.data_dir.identity().unwrap().cluster_uuid, *uuid);
             }
             let up = world.plan().unwrap();
             assert!(up.is_empty(), "after {count} steps:\n{}", text(&up));
@@ -232,7 +237,7 @@ fn recover_keeps_the_data_of_a_new_cluster_that_has_started() {
     let plan = restore_as(&"1".repeat(32), &world, true).unwrap();
     assert!(!simulate_steps(&plan, usize::MAX, false, &mut world));
     world.facts.values_mut().for_each(|facts| facts.process = None);
-    world.of(3).backup = Some(backup_file().name());
+    world.of(3).data_dir.backup = Some(backup_file().name());
     let plan = restore_as(&"2".repeat(32), &world, true).unwrap();
     for host in &plan.hosts {
         assert_eq!(host.steps, [Step::Start], "{}", host.name);
@@ -246,11 +251,11 @@ fn recover_keeps_the_data_of_a_new_cluster_that_has_started() {
 fn recover_installs_the_binary_that_reads_a_disk() {
     let mut world = majority_lost();
     let facts = world.of(3);
-    facts.files.remove("node.toml");
-    (facts.releases, facts.current) = (Vec::new(), None);
+    facts.installed.files.remove("node.toml");
+    (facts.installed.releases, facts.installed.current) = (Vec::new(), None);
     facts.supervisor = SupervisorState::default();
     for found in world.facts.values_mut() {
-        found.data_volume = deploy::protocol::Volume::Same;
+        found.data_dir.volume = deploy::protocol::Volume::Same;
     }
     assert_plan_rejected(&world, &["holds no data"], "Then `recover` starts");
     insta::assert_snapshot!(read_disks(&world).unwrap().lines().join("\n"), @r"
@@ -265,7 +270,7 @@ fn recover_installs_the_binary_that_reads_a_disk() {
 fn recover_does_not_read_a_disk_with_a_modified_binary() {
     let mut world = majority_lost();
     crate::world::select_release(world.of(3), "b");
-    world.of(3).releases.clear();
+    world.of(3).installed.releases.clear();
     let plan = read_disks(&world).unwrap().lines().join("\n");
     assert!(plan.contains("copy release aaaaaaaaaaaa"), "{plan}");
     assert!(plan.contains("the node binary on n3 was modified"), "{plan}");
@@ -276,13 +281,13 @@ fn recover_does_not_read_a_disk_with_a_modified_binary() {
 #[test]
 fn leftovers_on_blank_hosts_do_not_stop_recover() {
     let changes: [&dyn Fn(&mut Facts); 4] = [
-        &|facts| drop(facts.files.insert("wiping".to_owned(), digest::of_bytes(b""))),
-        &|facts| facts.backup = Some("backup-unfinished".to_owned()),
-        &|facts| facts.backup = Some("backup-2026.tar".to_owned()),
+        &|facts| drop(facts.installed.files.insert("wiping".to_owned(), digest::of_bytes(b""))),
+        &|facts| facts.data_dir.backup = Some("backup-unfinished".to_owned()),
+        &|facts| facts.data_dir.backup = Some("backup-2026.tar".to_owned()),
         &|facts| {
-            facts.backup = Some("backup-0123456789ab".to_owned());
+            facts.data_dir.backup = Some("backup-0123456789ab".to_owned());
             let cluster_uuid = "a".repeat(32);
-            facts.data = Data::Identity(Identity { cluster_uuid, ..identity(1) });
+            facts.data_dir.content = Data::Identity(Identity { cluster_uuid, ..identity(1) });
         },
     ];
     for change in changes {
@@ -300,7 +305,7 @@ fn recover_rejects_disks_that_do_not_belong_together() {
     let stopped = || {
         let mut world = World::running();
         world.facts.values_mut().for_each(|facts| facts.process = None);
-        world.of(3).data = Data::Blank;
+        world.of(3).data_dir.content = Data::Blank;
         world
     };
     assert_eq!(ids(&read_disks(&stopped()).unwrap()), [1, 2]);
@@ -312,22 +317,33 @@ fn recover_rejects_disks_that_do_not_belong_together() {
         assert!(error.to_string().contains(cause), "{error}");
     };
     let unfinished = Some("backup-unfinished".to_owned());
-    assert_rejected(&|facts| facts.backup = unfinished.clone(), "was interrupted on this host");
     assert_rejected(
-        &|facts| facts.data = Data::Unavailable { why: "try later".to_owned() },
+        &|facts| facts.data_dir.backup = unfinished.clone(),
+        "was interrupted on this host",
+    );
+    assert_rejected(
+        &|facts| facts.data_dir.content = Data::Unavailable { why: "try later".to_owned() },
         "try later",
     );
     let other = Identity { cluster_uuid: "f".repeat(32), ..identity(2) };
-    assert_rejected(&|facts| facts.data = Data::Identity(other.clone()), "belongs to cluster ffff");
-    assert_rejected(&|facts| facts.data = Data::Identity(identity(7)), "belongs to node id 7");
+    assert_rejected(
+        &|facts| facts.data_dir.content = Data::Identity(other.clone()),
+        "belongs to cluster ffff",
+    );
+    assert_rejected(
+        &|facts| facts.data_dir.content = Data::Identity(identity(7)),
+        "belongs to node id 7",
+    );
     // n2's data is not lost, but is in a different directory from the one in the inventory.
     let moved = |facts: &mut Facts| {
-        facts.data = Data::Blank;
-        facts.data_left_in = Some("/mnt/old".to_owned());
+        facts.data_dir.content = Data::Blank;
+        facts.data_dir.left_in = Some("/mnt/old".to_owned());
     };
     assert_rejected(&moved, "its data is in /mnt/old");
     let process = World::running().of(2).process.clone();
-    let runs = |facts: &mut Facts| (facts.data, facts.process) = (Data::Blank, process.clone());
+    let runs = |facts: &mut Facts| {
+        (facts.data_dir.content, facts.process) = (Data::Blank, process.clone())
+    };
     assert_rejected(&runs, "a node is running on this host");
 }
 
@@ -340,7 +356,7 @@ fn old_members_outside_the_inventory_are_found() {
     let (outside, moved) = ("n4", "10.9.9.11");
     let text = world.inventory.text.replace("10.0.0.11", moved);
     let text = format!("{text}[[host]]\nname = \"{outside}\"\nid = 4\naddress = \"10.0.0.14\"\n");
-    world.of(2).previous_inventory = text;
+    world.of(2).installed.inventory = text;
     let names = |world: &World| {
         let found = lost_members::outside_inventory(&world.inventory, &world.facts);
         found.into_iter().map(|member| member.name).collect::<Vec<_>>()
@@ -353,11 +369,11 @@ fn old_members_outside_the_inventory_are_found() {
     assert_eq!(without_data(&world), [outside]);
     // n1's data is lost, and the previous inventory has a different address for n1, so the old n1
     // counts as a member outside the inventory.
-    world.of(1).data = Data::Blank;
+    world.of(1).data_dir.content = Data::Blank;
     assert_eq!(names(&world), ["n1", outside]);
     assert_eq!(without_data(&world), ["n1", outside]);
     // n2 was removed from the old cluster, so its copy of the previous inventory may be outdated
     // and must be ignored.
-    world.of(2).is_removed = true;
+    world.of(2).data_dir.is_removed = true;
     assert!(names(&world).is_empty());
 }

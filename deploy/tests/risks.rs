@@ -165,7 +165,7 @@ fn restore(world: &World) -> Plan {
 #[test]
 fn volatile_storage_is_a_risk_for_each_new_node_and_for_a_reboot() {
     let mut new = World::new();
-    new.of(2).volatile_deploy_dir = Some(Volatile::Temporary);
+    new.of(2).installed.volatile = Some(Volatile::Temporary);
     assert_eq!(risks_of_up(&new), [VolatileStorage]);
     assert_eq!(kinds(&new, restore(&new)), [VolatileStorage]);
 
@@ -173,13 +173,13 @@ fn volatile_storage_is_a_risk_for_each_new_node_and_for_a_reboot() {
     let plans = admit_n4(&mut grown);
     let n4 = hosts::Host { id: 4, ..grown.inventory.hosts[0].clone() };
     grown.inventory.hosts.push(n4);
-    grown.of(4).volatile_data_dir = Some(Volatile::InMemory);
+    grown.of(4).data_dir.volatile = Some(Volatile::InMemory);
     for plan in plans {
         assert_eq!(kinds(&grown, plan.unwrap()), [VolatileStorage]);
     }
 
     let mut running = World::running();
-    running.of(2).volatile_data_dir = Some(Volatile::InMemory);
+    running.of(2).data_dir.volatile = Some(Volatile::InMemory);
     use_release(&mut running, "b");
     assert_eq!(risks_of_up(&running), [], "an upgrade");
     let n2 = running.of(2);
@@ -206,10 +206,10 @@ fn empty_cluster_is_a_risk_only_where_a_cluster_existed_before() {
     let mut world = World::new();
     assert!(!asks(&world, false) && asks(&world, true));
     for found in world.facts.values_mut() {
-        found.releases.push("a".repeat(12));
+        found.installed.releases.push("a".repeat(12));
     }
     assert!(asks(&world, true), "an interrupted `restore` copied the release");
-    world.of(3).has_orphaned_boot_entry = true;
+    world.of(3).installed.has_orphaned_boot_entry = true;
     assert!(asks(&world, false));
     assert_eq!(lost_cluster::risk(&restore(&world), &world.facts, true), None);
     assert!(!asks(&World::running(), true));
@@ -224,11 +224,11 @@ fn restore_is_advised_only_if_most_hosts_were_read_and_none_has_data() {
     for id in 1..=3 {
         assert_eq!(advice(&world), "");
         world.of(id).process = None;
-        world.of(id).data = Data::Blank;
+        world.of(id).data_dir.content = Data::Blank;
     }
     for id in 1..=3 {
         assert_eq!(advice(&world), "", "without a record, the volume may only be unmounted");
-        world.of(id).data_volume = Volume::Same;
+        world.of(id).data_dir.volume = Volume::Same;
     }
     assert!(advice(&world).contains("`paxosctl restore --set-aside FILE`"));
     world.facts.remove(&3);
@@ -254,14 +254,14 @@ fn recover_is_advised_only_if_a_majority_has_stopped_with_lost_data() {
         world.of(2).start_error = fails(reason);
         assert!(!is_advised(&world), "n2 can start once {reason:?} is fixed");
     }
-    world.of(2).data = Data::Blank;
+    world.of(2).data_dir.content = Data::Blank;
     for (volume, is_lost) in [
         (Volume::Same, true),
         (Volume::Unrecorded, false),
         (Volume::NotMounted { mount_point: "/data".into() }, false),
         (Volume::Other { recorded: "/".into(), present: "/data".into() }, false),
     ] {
-        world.of(2).data_volume = volume.clone();
+        world.of(2).data_dir.volume = volume.clone();
         assert_eq!(is_advised(&world), is_lost, "{volume:?}");
     }
 }

@@ -91,7 +91,7 @@ fn stopped_node_with_old_snapshots_can_be_replaced_but_not_upgraded() {
     offer(&mut world, 4);
     assert_eq!(up(&world).unwrap().unfinished_store_version, Some(4));
     stop(&mut world, 1);
-    world.of(1).stored_versions = Some(StoreVersions { oldest: 2, newest: 3 });
+    world.of(1).data_dir.stored_versions = Some(StoreVersions { oldest: 2, newest: 3 });
     assert_rejected(up(&world), "needs store version 2");
     with(&world, |desired, facts| member::replace(desired, facts, "n1", "n4")).unwrap();
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use deploy::artifacts::release::Release;
 use deploy::artifacts::render;
-use deploy::discovery::facts::{Data, Facts, Identity, Process, SETTINGS};
+use deploy::discovery::facts::{Data, Facts, Identity, Process, SETTINGS, Settings};
 use deploy::plan::{self, DesiredState, Plan, Step};
 use deploy::protocol::{Cause, Deployment, Directory, DirectoryProblem, UnconfirmedDeployment};
 use deploy::{digest, layout};
@@ -61,11 +61,11 @@ pub(crate) fn process(pid: u32, deployment: Deployment) -> Process {
 /// to them too.
 pub(crate) fn configure(facts: &mut Facts, node_toml: &str) {
     let (settings, access) = config::split_node_toml(node_toml);
-    facts.set_node_toml(node_toml);
-    facts.files.insert(SETTINGS.to_owned(), digest::of_bytes(settings.as_bytes()));
-    facts.files.insert(layout::ACCESS.to_owned(), digest::of_bytes(access.as_bytes()));
+    facts.settings = Settings::parse(node_toml);
+    facts.installed.files.insert(SETTINGS.to_owned(), digest::of_bytes(settings.as_bytes()));
+    facts.installed.files.insert(layout::ACCESS.to_owned(), digest::of_bytes(access.as_bytes()));
     let running = facts.process.as_mut().map(|process| &mut process.deployment);
-    for used in facts.current.iter_mut().chain(running) {
+    for used in facts.installed.current.iter_mut().chain(running) {
         used.settings = deployment("a", node_toml).settings;
     }
 }
@@ -73,9 +73,9 @@ pub(crate) fn configure(facts: &mut Facts, node_toml: &str) {
 /// Selects a release on the host, whose name is `letter` repeated 12 times. If the host's node is
 /// running, it switches to this release too.
 pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
-    let current = facts.current.as_mut().unwrap();
+    let current = facts.installed.current.as_mut().unwrap();
     current.release = letter.repeat(12);
-    facts.releases.push(current.release.clone());
+    facts.installed.releases.push(current.release.clone());
     if let Some(running) = &mut facts.process {
         *running = process(running.pid, current.clone());
     }
@@ -83,8 +83,10 @@ pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
 
 /// Simulates an interrupted command that left the node's deployment unconfirmed.
 pub(crate) fn leave_unconfirmed(facts: &mut Facts, is_rollback: bool) {
-    facts.supervisor.unconfirmed =
-        Some(UnconfirmedDeployment { deployment: facts.current.clone().unwrap(), is_rollback });
+    facts.supervisor.unconfirmed = Some(UnconfirmedDeployment {
+        deployment: facts.installed.current.clone().unwrap(),
+        is_rollback,
+    });
 }
 
 pub(crate) fn data_problem(place: &str, cause: Cause) -> Vec<DirectoryProblem> {
@@ -128,18 +130,18 @@ impl World {
         for host in &world.inventory.hosts {
             let node_toml = render::node_toml(&world.inventory, host, UUID).unwrap();
             let facts = world.facts.get_mut(&host.id).unwrap();
-            facts.releases = vec!["a".repeat(12)];
+            facts.installed.releases = vec!["a".repeat(12)];
             let setup = render::setup(&world.inventory, host).name();
             let current = Deployment { setup, ..deployment("a", &node_toml) };
-            facts.current = Some(current.clone());
+            facts.installed.current = Some(current.clone());
             facts.process = Some(process(100 + host.id, current));
-            facts.data = Data::Identity(identity(host.id));
+            facts.data_dir.content = Data::Identity(identity(host.id));
             facts.supervisor.setup = Some(render::setup(&world.inventory, host));
             facts.supervisor.is_agent_running = true;
             configure(facts, &node_toml);
             let copy = digest::of_bytes(world.inventory.text.as_bytes());
-            facts.files.insert(layout::INVENTORY.to_owned(), copy);
-            facts.files.insert(layout::MEMBERS.to_owned(), "e".repeat(64));
+            facts.installed.files.insert(layout::INVENTORY.to_owned(), copy);
+            facts.installed.files.insert(layout::MEMBERS.to_owned(), "e".repeat(64));
         }
         world
     }

@@ -457,8 +457,9 @@ mod tests {
         let path = directory.path().join("old.paxos");
         std::fs::write(&path, "old data").unwrap();
         let name = BackupFile::open(&path).unwrap().name();
-        let forged =
-            Facts { backup: Some(name.clone()), replaced_by: vec![name], ..Facts::default() };
+        let mut forged = Facts::default();
+        forged.data_dir.backup = Some(name.clone());
+        forged.data_dir.replaced_by = vec![name];
         let found =
             || interrupted_backup("demo", Some(&path), &[(3, forged.clone())].into()).unwrap();
         assert_eq!(found(), None);

@@ -50,10 +50,9 @@ pub(crate) fn wanted_secrets(Alerts { receivers, environment }: &Alerts) -> Resu
 /// available on this machine, the monitor keeps its current ones.
 pub(crate) fn secrets_differ(alerts: &Alerts, facts: &Facts) -> Result<bool> {
     match wanted_secrets(alerts)? {
-        WantedSecrets::Known(wanted) => {
-            Ok(wanted.map(|it| digest::of_bytes(it.0.as_bytes())) != facts.alert_secrets_digest)
-        }
-        WantedSecrets::Unknown(_) if facts.alert_secrets_digest.is_some() => Ok(false),
+        WantedSecrets::Known(wanted) => Ok(wanted.map(|it| digest::of_bytes(it.0.as_bytes()))
+            != facts.installed.alert_secrets_digest),
+        WantedSecrets::Unknown(_) if facts.installed.alert_secrets_digest.is_some() => Ok(false),
         WantedSecrets::Unknown(error) => Err(error),
     }
 }

@@ -40,7 +40,7 @@ pub fn saved(inventory: &Inventory) -> String {
 pub fn find(inventory: &Inventory, facts: &AllFacts) -> Found {
     let saved = saved(inventory);
     let mut candidates: Vec<(&AutomaticCa, usize)> = Vec::new();
-    for ca in facts.values().filter_map(|host| host.ca.as_ref()) {
+    for ca in facts.values().filter_map(|host| host.installed.ca.as_ref()) {
         match candidates.iter_mut().find(|(known, _)| *known == ca) {
             Some((_, witnesses)) => *witnesses += 1,
             None => candidates.push((ca, 1 + usize::from(saved.contains(ca.certificate())))),
@@ -52,13 +52,17 @@ pub fn find(inventory: &Inventory, facts: &AllFacts) -> Found {
         [] => Found::Unknown,
         [(_, first), (_, second), ..] if first == second => Found::Unknown,
         [(ca, 1)] => {
-            let is_other_node = |host: &Facts| host.ca.is_none() && host.has_settings();
+            let is_other_node =
+                |host: &Facts| host.installed.ca.is_none() && host.installed.has_settings();
             if !has_read_all(inventory, facts) {
                 Found::Unknown
             } else if !facts.values().any(is_other_node) {
                 // No other host could know it, as after the loss of all but one.
                 Found::Agreed(ca.clone())
-            } else if facts.values().any(|host| host.ca.is_none() && host.tls.is_some()) {
+            } else if facts
+                .values()
+                .any(|host| host.installed.ca.is_none() && host.settings.tls.is_some())
+            {
                 Found::Unknown
             } else {
                 // The other nodes serve no TLS, so no client depends on this CA.
@@ -71,7 +75,7 @@ pub fn find(inventory: &Inventory, facts: &AllFacts) -> Found {
 
 /// Returns what a client must trust.
 pub fn in_use(inventory: &Inventory, facts: &AllFacts) -> InUse {
-    let installed = Vec::from_iter(facts.values().filter_map(|host| host.tls.as_ref()));
+    let installed = Vec::from_iter(facts.values().filter_map(|host| host.settings.tls.as_ref()));
     if let Found::Agreed(ca) = find(inventory, facts) {
         let (mut trusted, saved) = (ca.certificate().to_owned(), saved(inventory));
         for previous in ca.previous_certificates() {
@@ -85,8 +89,9 @@ pub fn in_use(inventory: &Inventory, facts: &AllFacts) -> InUse {
             return InUse::Ca(trusted);
         }
     }
-    let without_tls =
-        facts.values().filter(|host| host.serves_plaintext.is_some() && host.tls.is_none());
+    let without_tls = facts
+        .values()
+        .filter(|host| host.settings.serves_plaintext.is_some() && host.settings.tls.is_none());
     match is_majority(without_tls.count(), inventory.hosts.len()) {
         true => InUse::Plaintext,
         false => InUse::Unknown,

@@ -18,19 +18,23 @@ pub fn findings(inventory: &Inventory, facts: &AllFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     for host in &inventory.hosts {
         let Some(host_facts) = facts.get(&host.id) else { continue };
-        let (result, message) = match certificates::check(tls, host, host_facts.tls.as_ref()) {
-            _ if needs_initial_ca(inventory, facts) => {
-                (Outcome::Pass, "`paxosctl up` will create the CA and the certificate".to_owned())
-            }
-            Ok(CheckedCertificate { description, warning: None }) => (Outcome::Pass, description),
-            Ok(CheckedCertificate { description, warning: Some(remedy) }) => {
-                (Outcome::Warn, format!("{description}: {remedy}"))
-            }
-            Err(error) => {
-                let parts = [vec![error.headline.into()], error.causes, error.hints];
-                (Outcome::Fail, Message::join(&parts.concat(), ": ").to_string())
-            }
-        };
+        let (result, message) =
+            match certificates::check(tls, host, host_facts.settings.tls.as_ref()) {
+                _ if needs_initial_ca(inventory, facts) => (
+                    Outcome::Pass,
+                    "`paxosctl up` will create the CA and the certificate".to_owned(),
+                ),
+                Ok(CheckedCertificate { description, warning: None }) => {
+                    (Outcome::Pass, description)
+                }
+                Ok(CheckedCertificate { description, warning: Some(remedy) }) => {
+                    (Outcome::Warn, format!("{description}: {remedy}"))
+                }
+                Err(error) => {
+                    let parts = [vec![error.headline.into()], error.causes, error.hints];
+                    (Outcome::Fail, Message::join(&parts.concat(), ": ").to_string())
+                }
+            };
         findings.push(Finding::new(&host.name, "certificate", result, message));
     }
     findings
@@ -54,5 +58,7 @@ pub fn needs_initial_ca(inventory: &Inventory, facts: &AllFacts) -> bool {
     let files = inventory.tls.as_ref().and_then(|tls| tls.certificates.authority());
     files.is_some_and(|(ca, ca_key)| !ca.exists() && !ca_key.exists())
         && !facts.is_empty()
-        && facts.values().all(|host_facts| host_facts.tls.is_none() || host_facts.ca.is_some())
+        && facts.values().all(|host_facts| {
+            host_facts.settings.tls.is_none() || host_facts.installed.ca.is_some()
+        })
 }

@@ -28,7 +28,7 @@ pub(crate) enum Stage {
 fn reports(facts: &AllFacts) -> impl Iterator<Item = &CrashReport> {
     facts
         .values()
-        .filter(|host_facts| !host_facts.is_removed)
+        .filter(|host_facts| !host_facts.data_dir.is_removed)
         .filter_map(|host_facts| host_facts.crashes.as_ref())
 }
 

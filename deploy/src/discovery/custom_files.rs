@@ -22,8 +22,8 @@ pub async fn check_changes(inventory: &Inventory, host: &Host) -> Result<()> {
     let Ok(fleet) = role::report::connect(inventory, host).await else { return Ok(()) };
     let member = &fleet.members[0];
     let Ok(facts) = facts::read(member).await else { return Ok(()) };
-    match custom_files::read(monitor, &facts.custom_files)? {
-        Wanted::Known(files) if custom_files::manifest(&files) != facts.custom_files => {
+    match custom_files::read(monitor, &facts.installed.custom_files)? {
+        Wanted::Known(files) if custom_files::manifest(&files) != facts.installed.custom_files => {
             check(member, &files).await.map(drop)
         }
         Wanted::Known(_) | Wanted::Unknown(_) => Ok(()),

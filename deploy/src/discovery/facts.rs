@@ -1,6 +1,10 @@
 //! Gathers facts about the hosts: a description of each host's current state. Plans are based
 //! solely on these facts.
 
+mod data_dir;
+mod installation;
+mod settings;
+
 use std::collections::BTreeMap;
 
 use api::crash::CrashReport;
@@ -8,27 +12,24 @@ use api::format::{parse_sanitized, sanitize_text, sanitize_word};
 use api::service;
 use api::start_error::{Reason, StartError};
 use api::status::{self, NodeStatus};
-use config::StoreVersions;
 use monitoring::health::Problem;
-use paxos_host::protocol::{
-    BackupDigests, Deployment, DirectoryProblem, Disk, Machine, ReadSurvey, SupervisorState,
-    Survey, Volatile, Volume,
-};
 pub use paxos_host::protocol::{Data, Identity, Process};
+use paxos_host::protocol::{
+    DirectoryProblem, Machine, ReadSurvey, SupervisorState, Survey, Volatile,
+};
 use serde::Serialize;
 
-use crate::artifacts::certificates::{self, AutomaticCa};
+pub use self::data_dir::DataDir;
+pub use self::installation::{Installation, PreviousDeployment, SETTINGS};
+pub use self::settings::Settings;
+use crate::artifacts::certificates::AutomaticCa;
 use crate::discovery::cluster_state::{self, NodeReport, no_leader};
-use crate::discovery::differences::Values;
 use crate::discovery::history::History;
 use crate::error::{Error, Kind, Result};
 use crate::remote::fleet::{Fleet, Member};
 use crate::{digest, layout};
 
-/// The key under which [`Facts::files`] lists the current deployment's settings file.
-pub const SETTINGS: &str = "node.toml";
-
-/// A host's [`Survey`], with its strings parsed and sanitized.
+/// A host's [`Survey`], with its strings parsed and sanitized. Its JSON form is one flat object.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Facts {
     /// Output of `uname -m`.
@@ -40,103 +41,24 @@ pub struct Facts {
     pub init: String,
     /// Name of the `paxos-host` binary that this `paxosctl` would install.
     pub offered_agent: String,
-    /// Names of the releases on the host, oldest first. Omits any release whose binary was modified
-    /// after installation.
-    pub releases: Vec<String>,
-    /// The version numbers of the current and the previous release, by release name.
+    #[serde(flatten)]
+    pub installed: Installation,
     #[serde(skip)]
-    pub versions: BTreeMap<String, semver::Version>,
-    /// The host's active deployment: the unconfirmed one if there is one, otherwise the confirmed
-    /// one.
-    pub current: Option<Deployment>,
-    /// Digests of files on the host, by name: [`SETTINGS`], `access.toml`, `inventory.toml`,
-    /// `preset.toml`, `members.toml` (or its copy in the data directory), and `wiping`, which marks
-    /// an interrupted wipe.
-    pub files: BTreeMap<String, String>,
-    /// Digests of the backup job's files. They are never printed, because they would help an
-    /// attacker guess a weak password.
-    #[serde(skip)]
-    pub backup_job: BackupDigests,
-    #[serde(skip)]
-    pub alert_secrets_digest: Option<String>,
-    /// Describes a monitor's custom files.
-    #[serde(skip)]
-    pub custom_files: api::custom_files::Manifest,
-    /// The part of the current deployment's settings that the node reads only at startup.
-    #[serde(skip)]
-    pub settings: String,
-    /// All settings in `node.toml`.
-    #[serde(skip)]
-    pub values: Values,
-    /// The `[tls]` table of `node.toml`. It is unverified and contains a private key.
-    #[serde(skip)]
-    pub tls: Option<config::ClientTls>,
-    /// Whether the node's settings let clients connect without TLS. `None` if they are missing or
-    /// corrupt.
-    #[serde(skip)]
-    pub serves_plaintext: Option<bool>,
-    /// The host's copy of the automatic CA. See [`super::automatic_ca`].
-    #[serde(skip)]
-    pub ca: Option<AutomaticCa>,
-    #[serde(skip)]
-    pub history: History,
-    /// The release and settings before the last change. `None` after a rollback.
-    pub previous: Option<PreviousDeployment>,
-    /// The store versions supported by the release in `previous`.
-    #[serde(skip)]
-    pub previous_store_versions: Option<StoreVersions>,
-    /// The store versions that the snapshots require. `None` if the node is running and reports its
-    /// status.
-    #[serde(skip)]
-    pub stored_versions: Option<StoreVersions>,
-    /// The previous data directory, if the inventory names a new one and the data has not been
-    /// moved yet.
-    pub data_left_in: Option<String>,
+    pub settings: Settings,
+    #[serde(flatten)]
+    pub data_dir: DataDir,
     pub process: Option<Process>,
-    /// True if the node binary cannot load its settings, so it would fail to start.
-    pub has_invalid_settings: bool,
     pub supervisor: SupervisorState,
-    pub data: Data,
-    pub is_data_dir_missing: bool,
-    /// The name of a subdirectory of the data directory that holds a node's data, if there is one.
-    pub nested_node: Option<String>,
-    pub data_volume: Volume,
     /// The error that the node itself reports. Base decisions on
     /// [`super::start_failure::StartFailure`] instead, which also takes the host's state into
     /// account.
     pub start_error: Option<StartError>,
-    /// Name of the backup in the data directory. The node loads and deletes it on first startup.
-    pub backup: Option<String>,
-    /// Name of a backup that an interrupted command did not finish copying to this host.
-    pub missing_backup: Option<String>,
-    /// Names of the backups that were restored over existing data on this host. The old data is
-    /// kept in `replaced-TIME` directories.
-    pub replaced_by: Vec<String>,
-    /// Paths of directories that hold data from previous nodes, such as `replaced-TIME`.
-    pub old_data: Vec<String>,
-    /// True if the data directory holds a tombstone: the node was removed from the cluster.
-    pub is_removed: bool,
-    /// The ids of the members in `members.toml`.
-    pub enrolled: Vec<u32>,
-    pub data_disk: Option<Disk>,
     pub problems: Vec<DirectoryProblem>,
-    pub volatile_deploy_dir: Option<Volatile>,
-    pub volatile_data_dir: Option<Volatile>,
-    /// True if the host used to have a node but has lost its deploy directory, leaving only the
-    /// boot entry (systemd unit or crontab line).
-    pub has_orphaned_boot_entry: bool,
-    /// The inventory saved on the host by the last `up`. It supplies the members' last known
-    /// addresses. Empty if a node is running, because the node reports these addresses itself.
-    #[serde(skip)]
-    pub previous_inventory: String,
     #[serde(skip)]
     pub status: Option<NodeStatus>,
     /// The status of a gateway or monitor. These hosts never have a node `status`.
     #[serde(skip)]
     pub service_status: Option<service::Status>,
-    /// A gateway's or monitor's `access.toml`. `None` if it is missing or invalid.
-    #[serde(skip)]
-    pub service_access: Option<service::Access>,
     #[serde(skip)]
     pub crashes: Option<CrashReport>,
 }
@@ -144,29 +66,7 @@ pub struct Facts {
 /// The discovered state of each host that could be read, by host id.
 pub type AllFacts = BTreeMap<u32, Facts>;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct PreviousDeployment {
-    #[serde(flatten)]
-    pub deployment: Deployment,
-    /// The contents of that deployment's settings file.
-    #[serde(skip)]
-    pub text: String,
-}
-
 impl Facts {
-    pub fn identity(&self) -> Option<&Identity> {
-        match &self.data {
-            Data::Identity(identity) => Some(identity),
-            _ => None,
-        }
-    }
-
-    /// Returns whether the host's installed settings use the same data directory as the inventory.
-    pub fn has_data_dir_of(&self, host: &hosts::Host) -> bool {
-        let line = format!("data_dir = {}", toml::Value::from(host.data_dir.display().to_string()));
-        self.settings.lines().any(|found| found == line)
-    }
-
     pub fn start_error_reason(&self) -> Option<Reason> {
         self.start_error.as_ref().map(|error| error.reason)
     }
@@ -174,36 +74,7 @@ impl Facts {
     /// Returns the release that the node is running, or would run if started.
     pub fn active_release(&self) -> Option<&str> {
         let running = self.process.as_ref().map(|process| process.release.as_str());
-        running.or(self.current.as_ref().map(|current| current.release.as_str()))
-    }
-
-    pub fn set_node_toml(&mut self, text: &str) {
-        let (settings, access) = config::split_node_toml(text);
-        settings.clone_into(&mut self.settings);
-        self.service_access = toml::from_str(access).ok().filter(|_| !access.is_empty());
-        self.values = Values::parse(text);
-        self.tls = certificates::installed(text);
-        let has_access_settings = self.values.setting("security.clients").is_some();
-        self.serves_plaintext =
-            has_access_settings.then(|| self.tls.as_ref().is_none_or(|tls| tls.allow_plain));
-    }
-
-    /// Returns whether the binary of the `current` release was modified or deleted after
-    /// installation.
-    pub fn has_modified_binary(&self) -> bool {
-        self.current.as_ref().is_some_and(|current| !self.releases.contains(&current.release))
-    }
-
-    /// Returns whether the current deployment's settings file was modified after installation.
-    pub fn has_modified_settings(&self) -> bool {
-        let found = self.current.as_ref().zip(self.files.get(SETTINGS));
-        found.is_some_and(|(current, digest)| digest::name(digest) != current.settings)
-    }
-
-    /// Returns whether the host has all of a node's settings files.
-    pub fn has_settings(&self) -> bool {
-        self.current.is_some()
-            && [SETTINGS, layout::ACCESS].iter().all(|name| self.files.contains_key(*name))
+        running.or(self.installed.current.as_ref().map(|current| current.release.as_str()))
     }
 
     /// Returns the name of a modified part of the installation, such as "binary", or `None` if
@@ -211,14 +82,14 @@ impl Facts {
     pub fn modified_part(&self) -> Option<&'static str> {
         let runs_other_release =
             self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
-        if self.has_modified_binary() || runs_other_release {
+        if self.installed.has_modified_binary() || runs_other_release {
             Some("binary")
         } else if self.supervisor.is_changed {
             Some("agent")
-        } else if self.has_modified_settings() {
+        } else if self.installed.has_modified_settings() {
             Some("settings file")
-        } else if self.has_invalid_settings {
-            Some(if self.files.contains_key(SETTINGS) {
+        } else if self.installed.has_invalid_settings {
+            Some(if self.installed.files.contains_key(SETTINGS) {
                 "file access.toml"
             } else {
                 "settings file"
@@ -226,9 +97,9 @@ impl Facts {
         } else {
             // On a new host, `state.json` is written before `access.toml`. If only `access.toml`
             // exists, `state.json` must have been lost.
-            let was_installed =
-                self.files.contains_key(layout::ACCESS) && self.identity().is_some();
-            (self.current.is_none() && was_installed).then_some("file state.json")
+            let was_installed = self.installed.files.contains_key(layout::ACCESS)
+                && self.data_dir.identity().is_some();
+            (self.installed.current.is_none() && was_installed).then_some("file state.json")
         }
     }
 
@@ -243,8 +114,8 @@ impl Facts {
     /// Describes each of the host's directories that can lose files even without a disk failure.
     pub(crate) fn volatile_dirs(&self, host: &hosts::Host) -> Vec<String> {
         let directories = [
-            ("data_dir", &host.data_dir, self.volatile_data_dir),
-            ("deploy_dir", &host.deploy_dir, self.volatile_deploy_dir),
+            ("data_dir", &host.data_dir, self.data_dir.volatile),
+            ("deploy_dir", &host.deploy_dir, self.installed.volatile),
         ];
         let mut found = Vec::new();
         for (key, path, volatile) in directories {
@@ -274,8 +145,9 @@ impl Facts {
     /// the pid after an automatic restart.
     pub fn digest_for_plan(&self) -> String {
         let process = self.process.as_ref().map(|process| (&process.release, &process.deployment));
-        let Facts { arch, releases, current, files, supervisor, data, backup, is_removed, .. } =
-            self;
+        let Facts { arch, supervisor, .. } = self;
+        let Installation { releases, current, files, .. } = &self.installed;
+        let DataDir { content: data, backup, is_removed, .. } = &self.data_dir;
         let text = format!(
             "{arch} {releases:?} {current:?} {files:?} {process:?} {supervisor:?} {data:?} {backup:?} \
              {is_removed} {}",
@@ -330,85 +202,60 @@ pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
 /// Validates and sanitizes a host's untrusted survey response. Strings from the survey end up in
 /// suggested commands, so they must not contain shell metacharacters.
 fn validate(survey: Survey) -> Result<Facts, String> {
-    let sanitized_word = |text: String| sanitize_word(&text);
-    let sanitize_path = |path: &str| sanitize_word(&format!("{path:.200}"));
     if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
         return Err(format!("the host reported an invalid release name {:?}", sanitize_text(name)));
     }
     let version = |(name, text): (String, String)| {
         Some((name, text.split_whitespace().nth(1)?.parse().ok()?))
     };
-    let mut facts = Facts {
-        versions: survey.versions.into_iter().filter_map(version).collect(),
-        arch: sanitized_word(survey.arch),
-        machine: survey.machine,
-        user: sanitized_word(survey.user),
-        init: sanitized_word(survey.init),
-        offered_agent: sanitized_word(survey.offered_agent),
-        has_invalid_settings: survey.rejects_settings,
+    let data_dir = DataDir::sanitized(&survey);
+    let mut files = survey.digests;
+    for (name, text) in [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)] {
+        if let Some(text) = text {
+            files.insert(name.to_owned(), digest::of_bytes(text.as_bytes()));
+        }
+    }
+    let installed = Installation {
         releases: survey.releases,
+        versions: survey.versions.into_iter().filter_map(version).collect(),
         current: survey.current,
-        files: survey.digests,
-        ca: survey.ca.as_deref().and_then(AutomaticCa::parse),
+        files,
         backup_job: survey.backup_job,
         alert_secrets_digest: survey.alert_secrets_digest,
         custom_files: survey.custom_files,
+        ca: survey.ca.as_deref().and_then(AutomaticCa::parse),
         history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
         previous: survey.previous.map(|(deployment, text)| PreviousDeployment { deployment, text }),
         previous_store_versions: survey.previous_store_versions,
-        stored_versions: survey.stored_versions,
-        data_left_in: survey.data.previous_data_dir.map(sanitized_word),
-        process: survey.process,
-        supervisor: survey.supervisor,
-        data: match survey.data.content {
-            Data::Unavailable { why } => Data::Unavailable { why: sanitize_text(&why) },
-            Data::Broken { output } => Data::Broken { output: sanitize_text(&output) },
-            other => other,
-        },
-        is_data_dir_missing: survey.data.is_missing,
-        nested_node: survey.data.nested_node.map(sanitized_word),
-        data_volume: match survey.data_volume {
-            Volume::NotMounted { mount_point } => {
-                Volume::NotMounted { mount_point: sanitize_path(&mount_point) }
-            }
-            Volume::Other { recorded, present } => Volume::Other {
-                recorded: sanitize_path(&recorded),
-                present: sanitize_path(&present),
-            },
-            other => other,
-        },
-        backup: survey.data.backup.map(sanitized_word),
-        missing_backup: survey.data.missing_backup.map(sanitized_word),
-        replaced_by: survey.data.replaced_by.into_iter().map(sanitized_word).collect(),
-        old_data: survey.data.old_data.into_iter().map(sanitized_word).collect(),
-        is_removed: survey.data.has_tombstone,
-        enrolled: survey.member_ids,
-        data_disk: survey.data_disk,
-        // A well-behaved host reports at most one problem for each of its two directories.
-        problems: survey.problems.into_iter().take(2).collect(),
-        volatile_deploy_dir: survey.volatile_deploy_dir,
-        volatile_data_dir: survey.volatile_data_dir,
+        has_invalid_settings: survey.rejects_settings,
+        volatile: survey.volatile_deploy_dir,
         has_orphaned_boot_entry: survey.has_orphaned_boot_entry,
-        previous_inventory: survey.inventory.unwrap_or_default(),
-        status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
-        crashes: survey.crashes.and_then(|json| parse_sanitized(&json).ok()),
-        ..Facts::default()
+        inventory: survey.inventory.unwrap_or_default(),
     };
-    facts.start_error = match (survey.diagnosis, &facts.data) {
+    let start_error = match (survey.diagnosis, &data_dir.content) {
         (Some(json), _) => parse_sanitized(&json).unwrap_or_default(),
         (None, Data::Broken { output }) => Some(StartError::new(Reason::Other, output)),
         (None, _) => None,
     };
-    let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];
-    for (name, text) in texts {
-        if let Some(text) = text {
-            facts.files.insert(name.to_owned(), digest::of_bytes(text.as_bytes()));
-        }
-    }
-    if let Some(settings) = survey.settings {
-        facts.set_node_toml(&(settings + &survey.access.unwrap_or_default()));
-    }
-    Ok(facts)
+    let node_toml = survey.settings.map(|text| text + &survey.access.unwrap_or_default());
+    Ok(Facts {
+        arch: sanitize_word(&survey.arch),
+        machine: survey.machine,
+        user: sanitize_word(&survey.user),
+        init: sanitize_word(&survey.init),
+        offered_agent: sanitize_word(&survey.offered_agent),
+        installed,
+        settings: node_toml.as_deref().map(Settings::parse).unwrap_or_default(),
+        data_dir,
+        process: survey.process,
+        supervisor: survey.supervisor,
+        start_error,
+        // A well-behaved host reports at most one problem for each of its two directories.
+        problems: survey.problems.into_iter().take(2).collect(),
+        status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
+        service_status: None,
+        crashes: survey.crashes.and_then(|json| parse_sanitized(&json).ok()),
+    })
 }
 
 #[cfg(test)]
@@ -457,7 +304,7 @@ mod tests {
         ];
         for (field, forged) in forged {
             let pointer = format!("/data/content/identity/{field}");
-            assert!(with(&pointer, json!("0f")).unwrap().identity().is_some());
+            assert!(with(&pointer, json!("0f")).unwrap().data_dir.identity().is_some());
             assert!(with(&pointer, json!(forged)).is_err(), "{forged}");
         }
     }

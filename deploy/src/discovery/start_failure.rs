@@ -67,18 +67,19 @@ impl StartFailure {
         if let Some(problem) = facts.problems.iter().find(|it| diagnosis::prevents_start(it)) {
             return Some(StartFailure::Directory(problem.clone()));
         }
-        let has_had_node =
-            facts.files.contains_key(layout::MEMBERS) || facts.has_orphaned_boot_entry;
-        let is_decommissioned = facts.is_removed || facts.files.contains_key(layout::WIPING);
+        let has_had_node = facts.installed.files.contains_key(layout::MEMBERS)
+            || facts.installed.has_orphaned_boot_entry;
+        let is_decommissioned =
+            facts.data_dir.is_removed || facts.installed.files.contains_key(layout::WIPING);
         if !host.is_node() || !has_had_node || is_decommissioned {
             return None;
         }
-        if let Some(name) = facts.values.setting("name").filter(|name| *name != host.name)
-            && facts.identity().is_some_and(|identity| identity.id != host.id)
+        if let Some(name) = facts.settings.values.setting("name").filter(|name| *name != host.name)
+            && facts.data_dir.identity().is_some_and(|identity| identity.id != host.id)
         {
             return Some(StartFailure::OtherNode { name: sanitize_word(name) });
         }
-        if let Some(previous) = &facts.data_left_in {
+        if let Some(previous) = &facts.data_dir.left_in {
             return Some(StartFailure::DataDirChanged { previous: previous.clone() });
         }
         location_failure(facts)
@@ -222,14 +223,14 @@ impl StartFailure {
 /// case any data found is only a stale copy underneath the mount point.
 fn location_failure(facts: &Facts) -> Option<StartFailure> {
     // With a journal but no identity file, the node itself reports a corrupt data directory.
-    let holds_no_node = matches!(facts.data, Data::Blank | Data::Unidentified { .. })
+    let holds_no_node = matches!(facts.data_dir.content, Data::Blank | Data::Unidentified { .. })
         && facts.start_error_reason() != Some(Reason::Corrupt);
-    Some(match (facts.data_volume.clone(), facts.nested_node.clone()) {
+    Some(match (facts.data_dir.volume.clone(), facts.data_dir.nested_node.clone()) {
         (Volume::NotMounted { mount_point }, _) => StartFailure::NotMounted { mount_point },
         _ if !holds_no_node => return None,
         (_, Some(subdirectory)) => StartFailure::Nested { subdirectory },
         (Volume::Other { recorded, present }, _) => StartFailure::OtherVolume { recorded, present },
-        (Volume::Same, _) if facts.is_data_dir_missing => StartFailure::MissingDirectory,
+        (Volume::Same, _) if facts.data_dir.is_missing => StartFailure::MissingDirectory,
         (Volume::Same, _) => StartFailure::EmptyDirectory,
         (Volume::Unrecorded, _) => StartFailure::UnknownVolume,
     })
@@ -242,7 +243,7 @@ fn ownership_failure(facts: &Facts) -> Option<StartFailure> {
         problem.directory == Directory::Data
             && matches!(problem.cause, Cause::DataOwnedByOtherAccount | Cause::Unwritable)
     };
-    let is_usable = facts.identity().is_some() && facts.start_error.is_none();
+    let is_usable = facts.data_dir.identity().is_some() && facts.start_error.is_none();
     (facts.problems.iter().any(is_about_owner) && !is_usable).then(|| {
         let message = "the node's account does not own the data directory, or cannot write to it";
         StartFailure::Node(StartError::new(Reason::Permissions, message))
@@ -250,7 +251,7 @@ fn ownership_failure(facts: &Facts) -> Option<StartFailure> {
 }
 
 fn installation_failure(host: &Host, facts: &Facts) -> Option<StartFailure> {
-    let has_new_data_dir = facts.has_settings() && !facts.has_data_dir_of(host);
+    let has_new_data_dir = facts.installed.has_settings() && !facts.settings.has_data_dir_of(host);
     let part = facts.modified_part().or(has_new_data_dir.then_some("data_dir"))?;
     Some(StartFailure::Installation { part })
 }

@@ -69,8 +69,8 @@ pub async fn up(member: &Member) -> Result<Option<Problem>> {
         return Ok(None);
     }
     let host_facts = facts::read(member).await?;
-    let awaits_start =
-        host_facts.supervisor.is_stopped || !host_facts.files.contains_key(layout::MEMBERS);
+    let awaits_start = host_facts.supervisor.is_stopped
+        || !host_facts.installed.files.contains_key(layout::MEMBERS);
     let advice = message!("run ", Command::from(Verb::Up), " to finish it");
     Ok(awaits_start.then(|| problem("an `up`", advice)))
 }
@@ -83,10 +83,11 @@ pub async fn restore(member: &Member) -> Result<Option<Problem>> {
     // The node may have started even though the command failed. In that case its data is newer than
     // the backup, and it must not be restored again.
     let host_facts = facts::read(member).await?;
-    let has_unloaded_backup = host_facts.backup.as_deref().is_some_and(is_restore_file);
+    let has_unloaded_backup = host_facts.data_dir.backup.as_deref().is_some_and(is_restore_file);
     let option = if sets_aside(entry) { " --set-aside" } else { "" };
     // A node cannot start without `members.toml`, and deletes the backup on first startup.
-    let awaits_start = has_unloaded_backup || !host_facts.files.contains_key("members.toml");
+    let awaits_start =
+        has_unloaded_backup || !host_facts.installed.files.contains_key("members.toml");
     let advice = message!(
         "run `paxosctl restore{option} FILE` to finish it. FILE is the same backup as before, or \
          the file that `recover` wrote"

@@ -14,7 +14,7 @@ use hosts::{Host, Inventory};
 use httparse::Status::Complete;
 use paxos_host::protocol::{Connect, Connection, Target};
 
-use crate::discovery::facts::{AllFacts, Facts};
+use crate::discovery::facts::AllFacts;
 use crate::discovery::preflight::connect_from_here;
 use crate::error::{Error, Kind, Result};
 use crate::plan::newest_configuration;
@@ -59,7 +59,7 @@ pub struct PreviousCluster {
 
 impl PreviousCluster {
     pub fn of(inventory: &Inventory, facts: &AllFacts) -> PreviousCluster {
-        let disks = facts.values().filter_map(Facts::identity);
+        let disks = facts.values().filter_map(|it| it.data_dir.identity());
         PreviousCluster {
             disks: disks.map(|disk| (disk.cluster_uuid.clone(), disk.id)).collect(),
             peers: inventory.hosts.iter().map(Host::peer_endpoint).collect(),
@@ -130,7 +130,8 @@ struct ProbeResult {
 /// Returns the previous members whose data is not on any host in the inventory. The member list
 /// comes from a running node, or else from the inventories that `up` saved on the hosts.
 pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
-    let has_data = |id| facts.values().any(|facts| facts.identity().is_some_and(|i| i.id == id));
+    let has_data =
+        |id| facts.values().any(|facts| facts.data_dir.identity().is_some_and(|i| i.id == id));
     match newest_configuration(facts) {
         Some(live) => {
             let lost = live.members.iter().filter(|member| !has_data(member.id));
@@ -143,7 +144,7 @@ pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
 /// Returns the members of the previous cluster whose hosts are not in the inventory.
 pub fn outside_inventory(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     let ids_on_disks: BTreeSet<u32> =
-        facts.values().filter_map(|f| Some(f.identity()?.id)).collect();
+        facts.values().filter_map(|f| Some(f.data_dir.identity()?.id)).collect();
     let addresses: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
     let is_inside =
         |host: &Host| ids_on_disks.contains(&host.id) || addresses.contains(&host.peer_endpoint());
@@ -153,9 +154,9 @@ pub fn outside_inventory(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMem
 /// Returns the hosts that match `filter`, from the inventory copies that `up` saved on the hosts.
 /// Ignores the copy on a removed node's host, which may be outdated.
 fn previous_hosts(facts: &AllFacts, filter: impl Fn(&Host) -> bool) -> Vec<LostMember> {
-    let copies = facts.values().filter(|facts| !facts.is_removed);
+    let copies = facts.values().filter(|facts| !facts.data_dir.is_removed);
     let saved_hosts =
-        copies.flat_map(|facts| hosts::hosts_from_saved_copy(&facts.previous_inventory));
+        copies.flat_map(|facts| hosts::hosts_from_saved_copy(&facts.installed.inventory));
     let lost = saved_hosts.filter(filter).map(|host| {
         let others = [&*host.peer_endpoint(), &host.client_endpoint()];
         (host.id, LostMember::new(&host.name, &host.http_endpoint(), others))

@@ -54,7 +54,7 @@ pub(super) fn known_addresses(
 ) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
         let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
-            let hosts = hosts::hosts_from_saved_copy(&facts.previous_inventory);
+            let hosts = hosts::hosts_from_saved_copy(&facts.installed.inventory);
             hosts.iter().find(|host| host.id == *id).map(|host| (*id, Addresses::of(host)))
         };
         return facts.iter().filter_map(from_saved_inventory).collect();
@@ -98,8 +98,8 @@ pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
 /// Returns the node's listen addresses, according to its settings. Returns `None` if the node is
 /// down or is not running with its host's current settings.
 fn listen_addresses(facts: &Facts) -> Option<Addresses> {
-    let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
-    let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;
+    let is_current = Some(&facts.process.as_ref()?.deployment) == facts.installed.current.as_ref();
+    let file: toml::Table = toml::from_str(&facts.settings.text).ok().filter(|_| is_current)?;
     let address = |key: &str| {
         // Parse the value as a socket address instead of trusting an arbitrary string from the
         // host, because its port is sent on to the leader.

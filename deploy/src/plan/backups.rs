@@ -13,7 +13,7 @@ use crate::error::Result;
 
 /// Returns the step that applies the inventory's backup settings to a host, if its settings differ.
 pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>> {
-    let installed = &facts.backup_job;
+    let installed = &facts.installed.backup_job;
     let Some(backup) = &inventory.backup else {
         return Ok((*installed != BackupDigests::default()).then_some(Step::StopBackups));
     };
@@ -51,7 +51,7 @@ pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<Message> {
         return None;
     };
     let is_missing_variables =
-        |id| facts.get(&id).is_some_and(|found| found.backup_job.environment.is_none());
+        |id| facts.get(&id).is_some_and(|found| found.installed.backup_job.environment.is_none());
     let names = Vec::from_iter(
         inventory.voters().filter(|it| is_missing_variables(it.id)).map(|it| &*it.name),
     );

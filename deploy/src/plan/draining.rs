@@ -70,12 +70,12 @@ fn why_cannot_drain(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         return Some("its binary was modified");
     };
     let (old, new) = (&process.deployment, &unconfirmed.deployment);
-    let settings = match &facts.previous {
+    let settings = match &facts.installed.previous {
         Some(previous) if unconfirmed.is_rollback => &previous.text,
         _ => &plan.node_toml,
     };
     let wanted = Values::parse(settings);
-    let changes = |name: &str| facts.values.setting(name) != wanted.setting(name);
+    let changes = |name: &str| facts.settings.values.setting(name) != wanted.setting(name);
     if !status.can_share_ports {
         Some("its socket in data_dir is missing")
     } else if facts.supervisor.unconfirmed.is_some() {

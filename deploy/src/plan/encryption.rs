@@ -32,7 +32,8 @@ impl Encryption {
             return Encryption { ca: Found::Absent, keeps_plaintext: false };
         };
         // Follow the majority, so that one host cannot open the ports of a new node.
-        let installed = Vec::from_iter(facts.values().filter_map(|host| host.serves_plaintext));
+        let installed =
+            Vec::from_iter(facts.values().filter_map(|host| host.settings.serves_plaintext));
         let serves_plaintext = 2 * installed.iter().filter(|it| **it).count() > installed.len();
         Encryption {
             ca: automatic_ca::find(inventory, facts),
@@ -76,18 +77,19 @@ impl Encryption {
         facts: &Facts,
     ) -> Result<Option<ClientTls>> {
         let Some(tls) = &inventory.tls else { return Ok(None) };
-        let installed = facts.tls.as_ref();
+        let installed = facts.settings.tls.as_ref();
         if inventory.automatic_ca_file().is_none() {
             return Ok(Some(certificates::choose(tls, host, installed)?.settings(tls.allow_plain)));
         }
         match &self.ca {
             Found::Agreed(ca) => {
-                let keeps_plaintext = self.keeps_plaintext && facts.serves_plaintext != Some(false);
+                let keeps_plaintext =
+                    self.keeps_plaintext && facts.settings.serves_plaintext != Some(false);
                 let pair = ca.keep_or_issue(tls, host, installed)?;
                 Ok(Some(pair.settings(tls.allow_plain || keeps_plaintext)))
             }
             // Without a CA, nothing changes. A new node serves plaintext only if the others do.
-            _ if facts.serves_plaintext.is_some() => Ok(installed.cloned()),
+            _ if facts.settings.serves_plaintext.is_some() => Ok(installed.cloned()),
             Found::Absent if self.keeps_plaintext || tls.allow_plain => Ok(None),
             Found::Absent | Found::Unknown => {
                 Err(Error::new(Kind::Guard, "cannot issue a certificate for the client port")
@@ -101,9 +103,9 @@ impl Encryption {
     /// Returns the step that gives a node's host the CA, or removes a CA that is no longer used.
     pub(super) fn step(&self, inventory: &Inventory, facts: &Facts) -> Option<Step> {
         if inventory.automatic_ca_file().is_none() {
-            return facts.ca.is_some().then_some(Step::RemoveCa);
+            return facts.installed.ca.is_some().then_some(Step::RemoveCa);
         }
-        self.ca().is_some_and(|ca| facts.ca.as_ref() != Some(ca)).then_some(Step::WriteCa)
+        self.ca().is_some_and(|ca| facts.installed.ca.as_ref() != Some(ca)).then_some(Step::WriteCa)
     }
 
     /// Says what is left to do after this plan, if anything.
@@ -150,7 +152,9 @@ pub(super) fn replace_ca(inventory: &Inventory, facts: &AllFacts) -> Result<Plan
     let ca = Some(AutomaticCa::replacing(&previous)?);
     let mut plan = Plan::new(inventory, facts, Goal::Reloaded);
     for host in &inventory.hosts {
-        let Some(facts) = facts.get(&host.id).filter(|it| it.has_settings() || it.ca.is_some())
+        let Some(facts) = facts
+            .get(&host.id)
+            .filter(|it| it.installed.has_settings() || it.installed.ca.is_some())
         else {
             continue;
         };
@@ -171,14 +175,14 @@ pub(super) fn risks(inventory: &Inventory, reference: &Facts, host: &HostPlan) -
     let mut risks = Vec::new();
     let (Some(wanted), Some(new)) = (&inventory.tls, certificates::installed(&host.node_toml))
     else {
-        if reference.tls.is_some() {
+        if reference.settings.tls.is_some() {
             let remedy = "to keep TLS, correct `tls` under [security] in the inventory";
             risks.push(RiskKind::Lockout.risk("locks out all clients that use TLS", remedy));
             risks.push(RiskKind::LessSecurity.risk("disables TLS for clients", remedy));
         }
         return risks;
     };
-    match (reference.serves_plaintext, new.allow_plain) {
+    match (reference.settings.serves_plaintext, new.allow_plain) {
         (Some(true), false) => risks.push(RiskKind::Lockout.risk(
             "locks out all clients without TLS",
             "first switch direct clients and standalone gateways to TLS, until the metric \
@@ -191,7 +195,9 @@ pub(super) fn risks(inventory: &Inventory, reference: &Facts, host: &HostPlan) -
         )),
         _ => {}
     }
-    let Some(old) = reference.tls.as_ref().filter(|old| old.certificate != new.certificate) else {
+    let Some(old) =
+        reference.settings.tls.as_ref().filter(|old| old.certificate != new.certificate)
+    else {
         return risks;
     };
     let lost = inventory.host_by_id(host.id).map(|host| certificates::lost_names(host, old, &new));

@@ -84,7 +84,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
             return Ok(if can_start { vec![Step::Start] } else { Vec::new() });
         };
         let (previous_own_settings, _) = split_settings(&previous.text);
-        let (own_settings, _) = split_settings(&facts.settings);
+        let (own_settings, _) = split_settings(&facts.settings.text);
         if previous_own_settings != own_settings {
             return Err(Error::new(Kind::Guard, "cannot roll back to the previous settings")
                 .on(&*host.name)
@@ -107,7 +107,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     }
     for host in &mut plan.hosts {
         host.deployment =
-            facts[&host.id].previous.as_ref().map(|previous| previous.deployment.clone());
+            facts[&host.id].installed.previous.as_ref().map(|previous| previous.deployment.clone());
         operators::record_rollback(host, facts);
     }
     plan.ensure_compatible_releases(facts)?;
@@ -182,7 +182,11 @@ pub(super) fn has_unconfirmed_rollback(facts: &Facts) -> bool {
 
 /// Returns a node's current release, agent and shared settings, as a [`Version`].
 fn current_version(facts: &Facts) -> Option<Version> {
-    Some(version(facts.active_release()?, &facts.current.as_ref()?.agent, &facts.settings))
+    Some(version(
+        facts.active_release()?,
+        &facts.installed.current.as_ref()?.agent,
+        &facts.settings.text,
+    ))
 }
 
 fn version_of(previous: &PreviousDeployment) -> Version {
@@ -218,9 +222,10 @@ fn split_settings(settings: &str) -> (String, String) {
 /// Returns the release and settings that a rollback would restore. Returns `None` if the node
 /// already uses them, or if the release is no longer on the host.
 pub(super) fn rollback_target(facts: &Facts) -> Option<&PreviousDeployment> {
-    let previous = facts.previous.as_ref()?;
-    let is_present = facts.current.as_ref() == Some(&previous.deployment);
-    (!is_present && facts.releases.contains(&previous.deployment.release)).then_some(previous)
+    let previous = facts.installed.previous.as_ref()?;
+    let is_present = facts.installed.current.as_ref() == Some(&previous.deployment);
+    (!is_present && facts.installed.releases.contains(&previous.deployment.release))
+        .then_some(previous)
 }
 
 /// Fails unless the host has everything needed to start: an unmodified binary and settings, the
@@ -234,19 +239,21 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
             .because(cause)
             .hint(message!(up(), " completes the installation"))
     };
-    if is_prepared(facts) && !facts.files.contains_key("members.toml") {
+    if is_prepared(facts) && !facts.installed.files.contains_key("members.toml") {
         return Err(error("a `restore` or `recover` was interrupted on this host")
             .hint("run the interrupted command again; `paxosctl status` shows which one"));
     }
     // Fail only if the data is missing or unavailable, or belongs to another node. For any other
     // failure, let the node try to start, so that one broken node does not keep the others down.
     if let Some(failure) = StartFailure::of(host, facts)
-        && (matches!(facts.data, Data::Blank | Data::Unavailable { .. })
+        && (matches!(facts.data_dir.content, Data::Blank | Data::Unavailable { .. })
             || matches!(failure, StartFailure::OtherNode { .. }))
     {
         return Err(failure.error(Kind::Guard, &format!("cannot start the {role}"), host, facts));
     }
-    if !facts.has_settings() && (facts.current.is_none() || facts.modified_part().is_none()) {
+    if !facts.installed.has_settings()
+        && (facts.installed.current.is_none() || facts.modified_part().is_none())
+    {
         return Err(error(&format!("no {role} is installed on this host")));
     }
     if let Some(part) = facts.modified_part() {
@@ -257,12 +264,12 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     if facts.supervisor.setup.is_none() {
         return Err(error(&format!("the agent that runs the {role} is missing on this host")));
     }
-    if !facts.has_data_dir_of(host) {
+    if !facts.settings.has_data_dir_of(host) {
         return Err(error(
             "the data_dir in this host's settings differs from the one in the inventory",
         ));
     }
-    if facts.data == Data::Blank {
+    if facts.data_dir.content == Data::Blank {
         let cause = format!("{} contains no {role} data", host.data_dir.display());
         return Err(error(&cause).hint(message!(
             "if the data is on a disk that is not mounted, mount it and run the command again. If \

@@ -60,7 +60,7 @@ pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<Pr
         match StartFailure::of(host, host_facts) {
             Some(failure) => failure.data() == DataState::Lost,
             // The host has no trace of a node, so it is new or was reinstalled.
-            None => host_facts.data == Data::Blank,
+            None => host_facts.data_dir.content == Data::Blank,
         }
     };
     let lost_count = inventory.voters().filter(is_lost).count();
@@ -101,22 +101,22 @@ pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
 /// Returns whether the host has no data, and no benign cause such as an unmounted volume or a moved
 /// directory explains that.
 fn is_empty(host_facts: &Facts) -> bool {
-    host_facts.data == Data::Blank
+    host_facts.data_dir.content == Data::Blank
         && host_facts.process.is_none()
-        && host_facts.data_left_in.is_none()
-        && host_facts.backup.is_none()
-        && !host_facts.files.contains_key(layout::WIPING)
+        && host_facts.data_dir.left_in.is_none()
+        && host_facts.data_dir.backup.is_none()
+        && !host_facts.installed.files.contains_key(layout::WIPING)
         && host_facts.problems.iter().all(|problem| problem.cause != Cause::Unmounted)
-        && match host_facts.data_volume {
+        && match host_facts.data_dir.volume {
             Volume::Same => true,
             // If there is a member list, a node has run here, and its volume may just be unmounted.
-            Volume::Unrecorded => !host_facts.files.contains_key(layout::MEMBERS),
+            Volume::Unrecorded => !host_facts.installed.files.contains_key(layout::MEMBERS),
             Volume::NotMounted { .. } | Volume::Other { .. } => false,
         }
 }
 
 fn has_orphaned_boot_entry(facts: &AllFacts) -> bool {
-    facts.values().any(|host_facts| host_facts.has_orphaned_boot_entry)
+    facts.values().any(|host_facts| host_facts.installed.has_orphaned_boot_entry)
 }
 
 fn remedy(facts: &AllFacts) -> String {

@@ -280,7 +280,8 @@ impl<'a> MembershipPlanner<'a> {
             // The node is already running, so keep only the steps that finish an interrupted run.
             // Changing its release and settings is left to `up`.
             let is_first_backup_setup = |step: &Step| {
-                matches!(step, Step::SetUpBackups { .. }) && new_node.backup_job.settings.is_none()
+                matches!(step, Step::SetUpBackups { .. })
+                    && new_node.installed.backup_job.settings.is_none()
             };
             plan.steps.retain(|step| *step == Step::CopyInventory || is_first_backup_setup(step));
         } else {
@@ -312,7 +313,8 @@ impl<'a> MembershipPlanner<'a> {
                 let uuid = &self.leader.cluster_uuid;
                 let wanted = render::node_toml(self.desired.inventory, host, uuid)?;
                 let wanted = digest::of_bytes(config::split_node_toml(&wanted).0.as_bytes());
-                process.deployment.settings == digest::name(&wanted) || facts.identity().is_some()
+                process.deployment.settings == digest::name(&wanted)
+                    || facts.data_dir.identity().is_some()
             }
         };
         Ok((!has_id_of_host).then_some(process.pid))
@@ -345,8 +347,8 @@ impl<'a> MembershipPlanner<'a> {
     fn ensure_usable_data(&self, host: &Host, facts: &Facts, is_member: bool) -> Result<()> {
         let (name, id, data_dir) = (&host.name, host.id, host.data_dir.display());
         let uuid = &self.leader.cluster_uuid;
-        let backup = facts.backup.as_ref().filter(|_| !is_member);
-        let (cause, hint) = match (&facts.data, backup) {
+        let backup = facts.data_dir.backup.as_ref().filter(|_| !is_member);
+        let (cause, hint) = match (&facts.data_dir.content, backup) {
             // Reject a leftover backup file, because the new member would otherwise start with the
             // backup's data.
             (_, Some(backup)) => (
@@ -406,8 +408,9 @@ impl<'a> MembershipPlanner<'a> {
         if without_replacement && departing.is_member {
             steps.push(Step::RemoveMember);
         }
-        let is_its_disk = |facts: &Facts| facts.identity().is_some_and(|i| i.id == departing.id);
-        let has_tombstone = |facts: &Facts| facts.process.is_none() && facts.is_removed;
+        let is_its_disk =
+            |facts: &Facts| facts.data_dir.identity().is_some_and(|i| i.id == departing.id);
+        let has_tombstone = |facts: &Facts| facts.process.is_none() && facts.data_dir.is_removed;
         let facts = self.facts.get(&departing.id);
         if facts.is_some_and(|facts| is_its_disk(facts) && !has_tombstone(facts)) {
             steps.push(Step::AwaitRemoval);
@@ -480,7 +483,7 @@ impl<'a> MembershipPlanner<'a> {
         // Copy the inventory to all members, so that the only copy is not on a single machine.
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)
-                && !facts.files.is_empty()
+                && !facts.installed.files.is_empty()
                 && needs_inventory_copy(inventory, host, facts).unwrap_or(true)
                 && membership_of(host.id, self.facts) == Membership::Member
                 && hosts.iter().all(|plan| plan.id != host.id)

@@ -13,7 +13,7 @@ use super::replaced_data::{self, Source};
 use super::up::up_with;
 use super::{DesiredState, Goal, Plan, Quorum, Risk, lost_cluster, member, service};
 use crate::artifacts::backup_file::BackupFile;
-use crate::discovery::facts::{AllFacts, Facts};
+use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Kind, Result};
 use crate::plan::guard;
 
@@ -186,7 +186,7 @@ impl<'a> Request<'a> {
         match self.operation {
             Operation::Up { .. } | Operation::Reload => {
                 // A new cluster starts with all its nodes, or `limit_to` rejects the plan.
-                let is_new = !facts.values().any(Facts::has_settings);
+                let is_new = !facts.values().any(|it| it.installed.has_settings());
                 let encryption = match is_new || nodes.len() == inventory.hosts.len() {
                     true => Encryption::for_all_nodes(inventory, facts)?,
                     false => Encryption::for_some_nodes(inventory, facts),

@@ -54,7 +54,7 @@ pub(super) fn record_change(plan: &mut HostPlan, facts: &AllFacts) {
     let wanted = Values::parse(&plan.node_toml).with_release(release);
     record(
         plan,
-        host_facts.values.clone().with_release(host_facts.active_release()),
+        host_facts.settings.values.clone().with_release(host_facts.active_release()),
         wanted,
         facts,
     );
@@ -63,10 +63,12 @@ pub(super) fn record_change(plan: &mut HostPlan, facts: &AllFacts) {
 /// Like [`record_change`], for a plan that rolls back to the previous release and settings.
 pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     let host_facts = &facts[&plan.id];
-    let Some(previous) = host_facts.previous.as_ref().filter(|_| plan.is_rollback()) else {
+    let Some(previous) = host_facts.installed.previous.as_ref().filter(|_| plan.is_rollback())
+    else {
         return;
     };
-    let existing = Values::parse(&host_facts.settings).with_release(host_facts.active_release());
+    let existing =
+        Values::parse(&host_facts.settings.text).with_release(host_facts.active_release());
     let wanted = Values::parse(&previous.text).with_release(Some(&previous.deployment.release));
     record(plan, existing, wanted, facts);
 }
@@ -74,7 +76,7 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
 /// Stores the node's `existing` and `wanted` settings and release as the plan's transition. If they
 /// differ, adds the step that records the change in the host's history.
 fn record(plan: &mut HostPlan, existing: Values, wanted: Values, facts: &AllFacts) {
-    let current = facts[&plan.id].current.as_ref();
+    let current = facts[&plan.id].installed.current.as_ref();
     let existing = existing.with_agent_of(current);
     let wanted = wanted.with_agent_of(plan.deployment.as_ref().or(current));
     // A new node does not count as a change, even if a previous node's files are still on its host.
@@ -82,7 +84,7 @@ fn record(plan: &mut HostPlan, existing: Values, wanted: Values, facts: &AllFact
         plan.transition = Transition { existing, wanted };
     }
     if !plan.transition.differences().is_empty() {
-        plan.history = facts[&plan.id].history.clone();
+        plan.history = facts[&plan.id].installed.history.clone();
         plan.steps.push(Step::Record);
     }
 }
@@ -96,7 +98,9 @@ impl Plan {
         for host in &self.hosts {
             let Transition { existing, wanted } = &host.transition;
             let Some(host_facts) = facts.get(&host.id) else { continue };
-            for (author, difference) in host_facts.history.reverted_differences(existing, wanted) {
+            for (author, difference) in
+                host_facts.installed.history.reverted_differences(existing, wanted)
+            {
                 if author.who != operator {
                     undone.entry(author).or_default().insert(difference.clone());
                 }

@@ -46,13 +46,13 @@ pub(super) fn ensure_usable_dirs(hosts: &[&Host], facts: &AllFacts) -> Result<()
 
 /// Returns whether `restore` has prepared this host for a node that has never started.
 pub(super) fn is_prepared(found: &Facts) -> bool {
-    found.backup.as_deref().is_some_and(layout::is_restore_file)
+    found.data_dir.backup.as_deref().is_some_and(layout::is_restore_file)
 }
 
 /// Fails if a `restore` was interrupted, because some nodes would start without data.
 pub(super) fn ensure_no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let backup_name_on =
-        |host: &Host| facts.get(&host.id).and_then(|facts| facts.backup.as_deref());
+        |host: &Host| facts.get(&host.id).and_then(|facts| facts.data_dir.backup.as_deref());
     let has_members = has_members(facts);
     let first_backup = inventory.hosts.iter().find_map(backup_name_on);
     let is_missing_backup = |host: &&Host| {
@@ -96,8 +96,9 @@ pub(super) fn ensure_all_hosts_for_new_cluster(
 /// Fails if a `destroy` was interrupted. A wipe first writes a marker file to every host, and
 /// removes the markers last.
 pub(super) fn ensure_no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
-    let has_wipe_marker =
-        |host: &&Host| facts.get(&host.id).is_some_and(|facts| facts.files.contains_key("wiping"));
+    let has_wipe_marker = |host: &&Host| {
+        facts.get(&host.id).is_some_and(|facts| facts.installed.files.contains_key("wiping"))
+    };
     let Some(host) = inventory.hosts.iter().find(has_wipe_marker) else { return Ok(()) };
     Err(Error::new(Kind::Guard, "cannot start a cluster whose data was partially removed")
         .on(&*host.name)
@@ -114,7 +115,7 @@ pub(super) fn ensure_no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts)
 pub(super) fn ensure_readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
         if let Some(found) = facts.get(&host.id)
-            && matches!(found.data, Data::Unavailable { .. } | Data::Broken { .. })
+            && matches!(found.data_dir.content, Data::Unavailable { .. } | Data::Broken { .. })
             && let Some(failure) = StartFailure::of(host, found)
             // Ignore failures that will be repaired anyway: `up` repairs the installation, and a
             // running node repairs its corrupt files.
@@ -125,13 +126,14 @@ pub(super) fn ensure_readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<
             return Err(failure.error(Kind::Guard, &headline, host, found));
         }
         // If the directory has the wrong owner, report that as the cause.
-        let found =
-            facts.get(&host.id).filter(|found| matches!(found.data, Data::Unavailable { .. }));
+        let found = facts
+            .get(&host.id)
+            .filter(|found| matches!(found.data_dir.content, Data::Unavailable { .. }));
         if let Some(problem) = found.and_then(|found| found.problems.last()) {
             return Err(diagnosis::of(host, problem).into_error());
         }
         let (name, data_dir) = (&host.name, host.data_dir.display());
-        let (cause, hint) = match facts.get(&host.id).map(|facts| &facts.data) {
+        let (cause, hint) = match facts.get(&host.id).map(|facts| &facts.data_dir.content) {
             Some(Data::Unavailable { why }) => (why.clone(), TRY_LATER_HINT.to_owned()),
             // The cluster has started before, so the disk with the node's data may just be
             // unmounted.
@@ -231,7 +233,7 @@ fn disks<'a>(
     hosts: &'a [&'a Host],
     facts: &'a AllFacts,
 ) -> impl Iterator<Item = (&'a Host, &'a Identity)> {
-    hosts.iter().filter_map(move |host| Some((*host, facts.get(&host.id)?.identity()?)))
+    hosts.iter().filter_map(move |host| Some((*host, facts.get(&host.id)?.data_dir.identity()?)))
 }
 
 fn unusable_data_error(host: &Host, cause: String) -> Error {
@@ -253,9 +255,11 @@ pub(super) fn ensure_one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Op
         return Err(unusable_data_error(other, cause).hint(OTHER_DIR_HINT));
     }
     let proves_ownership = |facts: &Facts| {
-        let is_installed =
-            [facts::SETTINGS, layout::INVENTORY].iter().any(|f| facts.files.contains_key(*f));
-        is_installed && facts.identity().is_some_and(|other| other.cluster_uuid == *cluster_uuid)
+        let is_installed = [facts::SETTINGS, layout::INVENTORY]
+            .iter()
+            .any(|f| facts.installed.files.contains_key(*f));
+        is_installed
+            && facts.data_dir.identity().is_some_and(|other| other.cluster_uuid == *cluster_uuid)
     };
     if facts.values().any(proves_ownership) {
         return Ok(Some(cluster_uuid.clone()));
@@ -278,7 +282,7 @@ pub(super) fn ensure_one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Op
 pub(super) fn ensure_same_cluster_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let name = &inventory.cluster.name;
     for host in &inventory.hosts {
-        let found = facts.get(&host.id).and_then(|found| found.values.setting("cluster"));
+        let found = facts.get(&host.id).and_then(|found| found.settings.values.setting("cluster"));
         if let Some(other) = found.filter(|other| other != name) {
             return Err(Error::new(
                 Kind::Guard,
@@ -297,9 +301,9 @@ pub(super) fn ensure_same_cluster_name(inventory: &Inventory, facts: &AllFacts) 
 pub(super) fn ensure_data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in members {
         let Some(facts) = facts.get(&host.id) else { continue };
-        let Some(old) = &facts.data_left_in else { continue };
+        let Some(old) = &facts.data_dir.left_in else { continue };
         let (name, new) = (&host.name, host.data_dir.display());
-        let how_to_empty = match facts.data {
+        let how_to_empty = match facts.data_dir.content {
             Data::Blank => String::new(),
             _ => format!("Empty the new directory with {}. ", set_aside_command(host)),
         };
@@ -326,12 +330,13 @@ pub(super) fn ensure_no_lost_disk(
 ) -> Result<()> {
     let has_started = |host: &&Host| {
         facts.get(&host.id).is_some_and(|facts| {
-            facts.files.contains_key("members.toml") || facts.process.is_some()
+            facts.installed.files.contains_key("members.toml") || facts.process.is_some()
         })
     };
     let Some(started_host) = inventory.hosts.iter().find(has_started) else { return Ok(()) };
-    let is_blank =
-        |host: &&Host| facts.get(&host.id).is_some_and(|facts| facts.data == Data::Blank);
+    let is_blank = |host: &&Host| {
+        facts.get(&host.id).is_some_and(|facts| facts.data_dir.content == Data::Blank)
+    };
     let Some(lost) = members.iter().copied().find(is_blank) else { return Ok(()) };
     let is_member =
         facts::statuses(facts).any(|status| status.configuration.member(lost.id).is_some());
@@ -362,7 +367,7 @@ pub(super) fn ensure_no_lost_disk(
 /// able to restart.
 pub(super) fn ensure_can_restart(host: &Host, facts: &AllFacts) -> Result<()> {
     let Some(found) = facts.get(&host.id) else { return Ok(()) };
-    if let Data::Broken { .. } = found.data {
+    if let Data::Broken { .. } = found.data_dir.content {
         return ensure_readable_data(&[host], facts);
     }
     if let Some(failure) = StartFailure::of(host, found)
@@ -370,7 +375,7 @@ pub(super) fn ensure_can_restart(host: &Host, facts: &AllFacts) -> Result<()> {
     {
         return Err(failure.error(Kind::Guard, "cannot restart the node", host, found));
     }
-    let is_blank = found.data == Data::Blank && found.data_left_in.is_none();
+    let is_blank = found.data_dir.content == Data::Blank && found.data_dir.left_in.is_none();
     // A lost journal can be detected only through the node's status. A frozen node reports no
     // status, so it passes unless its data directory is blank.
     if !is_blank && !found.status.as_ref().is_some_and(|status| status.has_lost_data) {
@@ -405,7 +410,8 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
         let members = configuration.members.iter().map(|member| member.id);
         members.chain(configuration.removed.iter().copied())
     });
-    let by_disk = facts.values().filter_map(|facts| facts.identity().map(|identity| identity.id));
+    let by_disk =
+        facts.values().filter_map(|facts| facts.data_dir.identity().map(|identity| identity.id));
     let used = inventory.hosts.iter().map(|host| host.id).chain(by_log).chain(by_disk);
     used.max().unwrap_or(0).saturating_add(1)
 }
@@ -456,7 +462,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     // The node is running with its data on a different volume, so the data was probably moved on
     // purpose. Rerunning the setup records the new volume.
     let has_moved = facts.process.is_some()
-        && facts.identity().is_some()
-        && matches!(facts.data_volume, Volume::Other { .. });
+        && facts.data_dir.identity().is_some()
+        && matches!(facts.data_dir.volume, Volume::Other { .. });
     Ok(!is_current || !is_supervised || has_moved || supervisor.boot != supervisor.available_boot)
 }

@@ -24,14 +24,16 @@ pub(super) fn add_steps(
         return Ok(());
     }
     let secrets_differ = alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
-    let Some(installed) = facts.service_access.as_ref().filter(|_| !must_change_first(host, facts))
+    let Some(installed) =
+        facts.settings.service_access.as_ref().filter(|_| !must_change_first(host, facts))
     else {
         plan.steps.extend(secrets_differ.then_some(Step::WriteAlertSecrets));
         return Ok(());
     };
     let interim = role::settings::access_with_receivers_of(inventory, host, installed)?;
     if secrets_differ || interim != plan.access_toml() {
-        if facts.files.get(layout::ACCESS) == Some(&digest::of_bytes(interim.as_bytes())) {
+        if facts.installed.files.get(layout::ACCESS) == Some(&digest::of_bytes(interim.as_bytes()))
+        {
             plan.steps.retain(|step| !matches!(step, Step::WriteAccess { .. }));
         }
         plan.steps.push(Step::ChangeReceivers);
@@ -48,9 +50,13 @@ fn must_change_first(host: &Host, facts: &Facts) -> bool {
     let is_not_alerting = facts.service_status.as_ref().is_some_and(|status| {
         status.problem.is_some() && status.alerts.as_ref().is_some_and(|it| it.receivers.is_empty())
     });
-    let has_lost_secrets = facts.alert_secrets_digest.is_none()
-        && facts.service_access.as_ref().is_some_and(|it| it.receivers.variables().count() > 0);
-    !facts.has_settings() || leaves_custom_config || is_not_alerting || has_lost_secrets
+    let has_lost_secrets = facts.installed.alert_secrets_digest.is_none()
+        && facts
+            .settings
+            .service_access
+            .as_ref()
+            .is_some_and(|it| it.receivers.variables().count() > 0);
+    !facts.installed.has_settings() || leaves_custom_config || is_not_alerting || has_lost_secrets
 }
 
 /// Returns whether the inventory replaces the monitor's receivers with an `alertmanager_config` that
@@ -61,5 +67,5 @@ pub(super) fn await_deployment(host: &Host, facts: &Facts) -> bool {
 }
 
 fn has_custom_config(facts: &Facts) -> bool {
-    facts.values.setting("alertmanager_config").is_some()
+    facts.settings.values.setting("alertmanager_config").is_some()
 }

@@ -14,7 +14,7 @@ impl Plan {
             let host_facts = &facts[&host.id];
             // Reject address changes, because the new certificate would be valid only for the new
             // address, which takes a restart to apply.
-            if !host_facts.has_settings() || host.new_addresses().is_some() {
+            if !host_facts.installed.has_settings() || host.new_addresses().is_some() {
                 return Err(Error::usage("cannot apply the settings without a restart")
                     .on(&*host.name)
                     .because("the node is not installed, or the inventory changes its addresses")
@@ -30,7 +30,7 @@ impl Plan {
             });
             host.steps.extend(changes_access.then_some(write_access));
             let (_, new_access) = config::split_node_toml(&host.node_toml);
-            host.node_toml = host_facts.settings.clone() + new_access;
+            host.node_toml = host_facts.settings.text.clone() + new_access;
             host.release = None;
             host.deployment = None;
             operators::record_change(host, facts);

@@ -34,7 +34,8 @@ pub fn restore(
     // data.
     let found = || desired.inventory.hosts.iter().filter_map(|host| facts.get(&host.id));
     let is_ready = |found: &Facts| {
-        found.backup == Some(file.name()) && found.files.contains_key("members.toml")
+        found.data_dir.backup == Some(file.name())
+            && found.installed.files.contains_key("members.toml")
     };
     let cluster_has_started = |ready: &Facts| found().any(|other| has_started(other, ready));
     let all_are_ready = || found().all(|other| other.process.is_some() || is_ready(other));
@@ -67,15 +68,16 @@ pub fn restore(
                      other nodes too. Otherwise stop the cluster with `paxosctl stop --all` first",
                 ));
         }
-        let has_node_state = found.data != Data::Blank || found.files.contains_key("members.toml");
+        let has_node_state = found.data_dir.content != Data::Blank
+            || found.installed.files.contains_key("members.toml");
         // True if files left by a previous node would prevent the new node from starting.
-        let has_leftovers = found.files.contains_key("wiping")
-            || found.data_left_in.is_some()
-            || found.backup.as_deref().is_some_and(|name| !is_restore_file(name));
+        let has_leftovers = found.installed.files.contains_key("wiping")
+            || found.data_dir.left_in.is_some()
+            || found.data_dir.backup.as_deref().is_some_and(|name| !is_restore_file(name));
         // True if an interrupted run already copied the same backup.
-        let has_backup = found.backup == Some(file.name());
+        let has_backup = found.data_dir.backup == Some(file.name());
         if set_aside && (has_node_state || has_leftovers) {
-            if let Some(directory) = &found.data_left_in {
+            if let Some(directory) = &found.data_dir.left_in {
                 let name = &host.name;
                 notes.push(message!("the old data of {name} stays in {directory}").about(name));
             }
@@ -84,12 +86,12 @@ pub fn restore(
         } else if has_node_state && !has_backup {
             return Err(existing_data_error(host, found));
         }
-        found.backup = Some(file.name());
+        found.data_dir.backup = Some(file.name());
     }
     let mut plan = up_without_backup(desired, &prepared)?;
     plan.notes.extend(notes);
     for host in &mut plan.hosts {
-        let has_backup = facts[&host.id].backup == Some(file.name());
+        let has_backup = facts[&host.id].data_dir.backup == Some(file.name());
         if !has_backup || set_aside_ids.contains(&host.id) {
             host.steps.push(Step::CopyBackup(file.clone()));
         }
@@ -149,7 +151,8 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
     let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
     for (host, planned) in holders.into_iter().zip(&mut plan.hosts) {
         let found = &stopped[&host.id];
-        let Some(identity) = found.identity().filter(|_| check_installed(host, found).is_err())
+        let Some(identity) =
+            found.data_dir.identity().filter(|_| check_installed(host, found).is_err())
         else {
             continue;
         };
@@ -158,9 +161,9 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         let full_install = host_plan(desired, host, found, Some(cluster))?;
         let deploys = full_install.activation() == Some(Activation::Immediate);
         let is_needed_to_read = |step: &Step| match step {
-            Step::Upload { .. } => deploys || found.has_modified_binary(),
+            Step::Upload { .. } => deploys || found.installed.has_modified_binary(),
             Step::Deploy { .. } => deploys,
-            Step::WriteAccess { .. } => !found.has_settings(),
+            Step::WriteAccess { .. } => !found.installed.has_settings(),
             Step::SetUpSupervisor { .. } => true,
             _ => false,
         };
@@ -181,7 +184,8 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
 /// finished. That is the case once the command has set this host's data aside or started other
 /// nodes of the new cluster.
 fn is_unfinished(found: &Facts, facts: &AllFacts) -> bool {
-    let has_set_aside = backup_of(found).is_some_and(|name| found.replaced_by.contains(name));
+    let has_set_aside =
+        backup_of(found).is_some_and(|name| found.data_dir.replaced_by.contains(name));
     let any_has_started = || facts.values().any(|other| has_started(other, found));
     is_prepared(found) && (has_set_aside || any_has_started())
 }
@@ -189,14 +193,15 @@ fn is_unfinished(found: &Facts, facts: &AllFacts) -> bool {
 /// Returns whether the node on host `other` has started before and belongs to the same new cluster
 /// as the host `ready`.
 fn has_started(other: &Facts, ready: &Facts) -> bool {
-    let uuid = |found: &Facts| found.identity().map(|identity| identity.cluster_uuid.clone());
+    let uuid =
+        |found: &Facts| found.data_dir.identity().map(|identity| identity.cluster_uuid.clone());
     !is_prepared(other) && uuid(other).is_some() && uuid(other) == uuid(ready)
 }
 
 /// Returns the name of the backup being restored on this host, even if it was only partially
 /// copied.
 fn backup_of(found: &Facts) -> Option<&String> {
-    found.missing_backup.as_ref().or(found.backup.as_ref())
+    found.data_dir.missing_backup.as_ref().or(found.data_dir.backup.as_ref())
 }
 
 /// If a `restore` or `recover` is unfinished, returns the [`BackupFile::name`] of its backup.
@@ -219,7 +224,9 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
     let mut holders = Vec::new();
     let mut uuid: Option<&str> = None;
     for host in &inventory.hosts {
-        let Some(found) = facts.get(&host.id).filter(|found| !found.is_removed) else { continue };
+        let Some(found) = facts.get(&host.id).filter(|found| !found.data_dir.is_removed) else {
+            continue;
+        };
         ensure_no_new_node(host, found, facts)?;
         if is_prepared(found) {
             continue;
@@ -249,7 +256,7 @@ fn cannot_recover(host: &Host, cause: &str) -> Error {
 
 /// Fails if a node without the cluster's data runs on the host, or is partly set up on it.
 fn ensure_no_new_node(host: &Host, found: &Facts, facts: &AllFacts) -> Result<()> {
-    if found.process.is_some() && (is_prepared(found) || found.data == Data::Blank) {
+    if found.process.is_some() && (is_prepared(found) || found.data_dir.content == Data::Blank) {
         let cause =
             "a node is running on this host, but its data directory holds no data from the cluster";
         return Err(cannot_recover(host, cause).hint(format!(
@@ -275,7 +282,7 @@ fn ensure_no_new_node(host: &Host, found: &Facts, facts: &AllFacts) -> Result<()
 /// Returns the identity in the host's data directory, or `None` if the directory is empty. Fails if
 /// the host may hold data that cannot be read.
 fn readable_identity<'a>(host: &Host, found: &'a Facts) -> Result<Option<&'a Identity>> {
-    if let Some(directory) = &found.data_left_in {
+    if let Some(directory) = &found.data_dir.left_in {
         let cause = format!("its data is in {directory}, not in {}", host.data_dir.display());
         return Err(cannot_recover(host, &cause).hint(
             "nothing was changed. Restore this host's previous data_dir in the inventory, then \
@@ -285,7 +292,7 @@ fn readable_identity<'a>(host: &Host, found: &'a Facts) -> Result<Option<&'a Ide
     if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
         return Err(failure.error(Kind::Guard, CANNOT_RECOVER, host, found));
     }
-    let (unreadable, remedy) = match &found.data {
+    let (unreadable, remedy) = match &found.data_dir.content {
         Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
             "the data directory has a journal, but no identity file".to_owned(),
             move_data_away_hint(host),
@@ -342,27 +349,23 @@ const IF_LOST_HINT: &str = "if the data is lost permanently, remove the host fro
 
 /// Predicts the host's state after its data has been set aside.
 fn without_data(found: &Facts) -> Facts {
-    let mut files = found.files.clone();
-    files.retain(|name, _| name == "inventory.toml");
-    Facts {
-        files,
-        values: Values::default(),
-        current: None,
-        previous: None,
-        stored_versions: None,
-        data_left_in: None,
-        data: Data::Blank,
-        start_error: None,
-        is_removed: false,
-        enrolled: Vec::new(),
-        ..found.clone()
-    }
+    let mut after = Facts { start_error: None, ..found.clone() };
+    after.settings.values = Values::default();
+    after.installed.files.retain(|name, _| name == "inventory.toml");
+    after.installed.current = None;
+    after.installed.previous = None;
+    after.data_dir.stored_versions = None;
+    after.data_dir.left_in = None;
+    after.data_dir.content = Data::Blank;
+    after.data_dir.is_removed = false;
+    after.data_dir.enrolled.clear();
+    after
 }
 
 /// Returns the error for a restore onto a host that already has data or belongs to a cluster.
 fn existing_data_error(host: &Host, found: &Facts) -> Error {
     let data_dir = host.data_dir.display();
-    let what = match &found.data {
+    let what = match &found.data_dir.content {
         Data::Unidentified { files } => describe_unknown_files(*files, host),
         Data::Unavailable { why } => why.clone(),
         Data::Broken { output } => format!("{data_dir} holds data: {output}"),

@@ -158,13 +158,17 @@ fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -
     let host_facts = facts.get(&host.id).filter(|host_facts| host_facts.process.is_some())?;
     let running = facts.values().filter(|found| found.process.is_some());
     let running_uuids =
-        Vec::from_iter(running.filter_map(|found| Some(&found.identity()?.cluster_uuid)));
+        Vec::from_iter(running.filter_map(|found| Some(&found.data_dir.identity()?.cluster_uuid)));
     let has_no_majority = |uuid: &&String| {
         2 * running_uuids.iter().filter(|it| *it == uuid).count() <= running_uuids.len()
     };
-    let other_uuid = host_facts.identity().map(|it| &it.cluster_uuid).filter(has_no_majority);
-    let other_name =
-        host_facts.values.setting("cluster").filter(|name| *name != inventory.cluster.name);
+    let other_uuid =
+        host_facts.data_dir.identity().map(|it| &it.cluster_uuid).filter(has_no_majority);
+    let other_name = host_facts
+        .settings
+        .values
+        .setting("cluster")
+        .filter(|name| *name != inventory.cluster.name);
     let other_cluster = other_name.or(other_uuid.map(String::as_str))?;
     Some(RiskKind::OtherCluster.risk(
         format!("acts on {}, whose node belongs to cluster {other_cluster}", host.name),
@@ -176,7 +180,9 @@ fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -
 /// mounted. The node could then start from a stale copy of its data underneath the mount point. If
 /// a majority did so, acknowledged writes would be lost.
 fn stale_copy_risk(plan: &HostPlan, facts: &AllFacts) -> Option<Risk> {
-    let Volume::NotMounted { mount_point } = &facts.get(&plan.id)?.data_volume else { return None };
+    let Volume::NotMounted { mount_point } = &facts.get(&plan.id)?.data_dir.volume else {
+        return None;
+    };
     let starts = plan.steps.contains(&Step::Start) || plan.restarts() || plan.reboots();
     (starts && !plan.steps.contains(&Step::Format)).then(|| {
         RiskKind::UnmountedVolume.risk(
@@ -198,7 +204,7 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     let (Some(host), Some(found)) = (plan.host(inventory), facts.get(&plan.id)) else {
         return Vec::new();
     };
-    let changes_data_dir = plan.activation().is_some() && !found.has_data_dir_of(host);
+    let changes_data_dir = plan.activation().is_some() && !found.settings.has_data_dir_of(host);
     let (verb, remedy) = if plan.reboots() {
         (
             "reboots",
@@ -235,21 +241,21 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
         ids_to_compare = vec![&host.id];
     }
     if has_served(host.id, facts) || host.host(inventory).is_some_and(|it| !it.is_node()) {
-        risks.extend(client_port_risks(&host_facts.values, &wanted));
-        risks.extend(opened_ports_risk(&host_facts.values, &wanted));
+        risks.extend(client_port_risks(&host_facts.settings.values, &wanted));
+        risks.extend(opened_ports_risk(&host_facts.settings.values, &wanted));
     }
     for id in ids_to_compare {
         risks.extend(encryption::risks(inventory, &facts[id], host));
-        risks.extend(rename_risk(&facts[id].values, &inventory.cluster.name));
-        risks.extend(security_risks(&facts[id].values, &wanted));
+        risks.extend(rename_risk(&facts[id].settings.values, &inventory.cluster.name));
+        risks.extend(security_risks(&facts[id].settings.values, &wanted));
     }
     risks
 }
 
 /// Returns whether clients may depend on this host's settings, even if its node is currently down.
 fn has_served(id: u32, facts: &AllFacts) -> bool {
-    facts[&id].has_settings()
-        && facts[&id].files.contains_key(layout::MEMBERS)
+    facts[&id].installed.has_settings()
+        && facts[&id].installed.files.contains_key(layout::MEMBERS)
         && membership_of(id, facts) == Membership::Member
 }
 
@@ -259,16 +265,17 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
 fn rolled_back_risks(host_facts: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
         found
+            .settings
             .values
             .clone()
             .with_release(found.active_release())
-            .with_agent_of(found.current.as_ref())
+            .with_agent_of(found.installed.current.as_ref())
     };
     let changes = values_of(host_facts).diff(wanted);
     let mut rolled_back_by = BTreeMap::new();
     for found in facts.values() {
         let current = values_of(found);
-        for (author, Difference { key, old, .. }) in found.history.rolled_back() {
+        for (author, Difference { key, old, .. }) in found.installed.history.rolled_back() {
             // Ignore the rollback if the host still has the old value, because that means the
             // rollback did not complete.
             if current.get(key) != old.as_ref() {

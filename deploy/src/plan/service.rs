@@ -45,7 +45,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
         Operation::Restore { .. } => {
             send_access(&mut host_plan, inventory, host, all_facts)?;
             // A restore also restarts the services stopped by the preceding `stop --all`.
-            if facts.has_settings() && !facts.supervisor.is_held_stopped {
+            if facts.installed.has_settings() && !facts.supervisor.is_held_stopped {
                 host_plan.steps.extend(start_step(host, facts)?);
             }
             Goal::Reloaded
@@ -90,7 +90,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
         Operation::Destroy => {
             if is_claimed {
                 check_data_dir(host, facts)?;
-                let incarnation = facts.identity().map(|identity| identity.incarnation.clone());
+                let incarnation =
+                    facts.data_dir.identity().map(|identity| identity.incarnation.clone());
                 host_plan.steps.extend(needs_stop(facts).then_some(Step::Stop));
                 host_plan.steps.push(Step::Wipe { incarnation, old_data: Vec::new() });
             }
@@ -139,19 +140,19 @@ fn send_access(
     all_facts: &AllFacts,
 ) -> Result<()> {
     let facts = &all_facts[&host.id];
-    if !facts.has_settings() {
+    if !facts.installed.has_settings() {
         return Ok(());
     }
     let wanted = role::settings::settings_toml(inventory, host)?;
     let (_, access) = config::split_node_toml(&wanted);
-    if facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes())) {
+    if facts.installed.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes())) {
         host_plan.steps.push(Step::WriteAccess { reloads: facts.service_status.is_some() });
     }
-    host_plan.node_toml = facts.settings.clone() + access;
+    host_plan.node_toml = facts.settings.text.clone() + access;
     receivers::add_steps(host_plan, inventory, host, facts)?;
     if receivers::await_deployment(host, facts) {
         host_plan.steps.retain(|step| *step != Step::ChangeReceivers);
-        host_plan.node_toml = facts.settings.clone() + host_plan.access_toml();
+        host_plan.node_toml = facts.settings.text.clone() + host_plan.access_toml();
     }
     operators::record_change(host_plan, all_facts);
     Ok(())
@@ -165,10 +166,10 @@ fn send_custom_files(
     facts: &Facts,
 ) -> Result<Option<Message>> {
     let Some(monitor) = host.monitor() else { return Ok(None) };
-    match custom_files::read(monitor, &facts.custom_files)? {
+    match custom_files::read(monitor, &facts.installed.custom_files)? {
         Wanted::Known(files) => {
             let manifest = custom_files::manifest(&files);
-            if facts.custom_files != manifest {
+            if facts.installed.custom_files != manifest {
                 host_plan.steps.push(Step::WriteCustomFiles { names: manifest.names });
             }
             Ok(None)
@@ -219,7 +220,7 @@ fn roll_back(host_plan: &mut HostPlan, all_facts: &AllFacts) -> Result<()> {
 /// service down.
 fn ensure_data_dir_moves_alone(host: &Host, facts: &Facts, plan: &HostPlan) -> Result<()> {
     let is_working = facts.service_status.as_ref().is_some_and(|it| it.problem.is_none());
-    if !is_working || !facts.has_settings() || facts.has_data_dir_of(host) {
+    if !is_working || !facts.installed.has_settings() || facts.settings.has_data_dir_of(host) {
         return Ok(());
     }
     let other_settings = |text: &str| {
@@ -228,7 +229,7 @@ fn ensure_data_dir_moves_alone(host: &Host, facts: &Facts, plan: &HostPlan) -> R
         values.retain(|(name, _)| !["data_dir", "socket"].contains(name));
         values
     };
-    if other_settings(&facts.settings) == other_settings(&plan.node_toml)
+    if other_settings(&facts.settings.text) == other_settings(&plan.node_toml)
         && facts.active_release() == plan.release.as_ref().map(|release| release.name())
     {
         return Ok(());
@@ -245,9 +246,9 @@ fn ensure_data_dir_moves_alone(host: &Host, facts: &Facts, plan: &HostPlan) -> R
 /// unused. Fails if it belongs to something else.
 fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
     let own_mark = digest::of_bytes(role::settings::owner_marker(inventory, host).as_bytes());
-    match facts.files.get(layout::COMPANION) {
+    match facts.installed.files.get(layout::COMPANION) {
         Some(mark) if *mark == own_mark => Ok(true),
-        None if facts.files.is_empty() && facts.process.is_none() => Ok(false),
+        None if facts.installed.files.is_empty() && facts.process.is_none() => Ok(false),
         _ => Err(Error::new(Kind::Guard, format!("cannot use {}", host.deploy_dir.display()))
             .because(format!("this directory does not belong to a {} of this cluster", host.role()))
             .hint("choose a different deploy_dir in the inventory")),
@@ -257,7 +258,7 @@ fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result
 /// Fails unless the data directory is empty or belongs to a service, because `destroy` deletes its
 /// contents.
 fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
-    let cause = match &facts.data {
+    let cause = match &facts.data_dir.content {
         Data::Blank => return Ok(()),
         Data::Identity(identity) if identity.id == Host::NO_ID => return Ok(()),
         Data::Unavailable { why } | Data::Broken { output: why } => why,
@@ -308,7 +309,9 @@ pub(super) fn risks(
     // receiver set by the first `up`.
     let remedy = match request.operation {
         // A rollback keeps `access.toml`, so its transition does not include those receivers.
-        Operation::RollBack if facts.service_access.as_ref().is_some_and(Access::has_receivers) => {
+        Operation::RollBack
+            if facts.settings.service_access.as_ref().is_some_and(Access::has_receivers) =>
+        {
             None
         }
         Operation::RollBack => Some(
@@ -342,7 +345,7 @@ fn serves_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
         // These operations deliberately point a stopped service at different nodes.
         (None, Operation::Member(_) | Operation::Restore { .. }) => return false,
         (None, _) => {
-            &Vec::from_iter(facts.service_access.iter().flat_map(role::settings::nodes_in))
+            &Vec::from_iter(facts.settings.service_access.iter().flat_map(role::settings::nodes_in))
         }
     };
     let is_used_by_service = |it: &Host| {
@@ -383,7 +386,7 @@ impl Plan {
             if host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. })) {
                 // The release is uploaded but not activated, so it must not appear in the history.
                 let release = host.release.take();
-                host.node_toml = all_facts[&host.id].settings.clone() + host.access_toml();
+                host.node_toml = all_facts[&host.id].settings.text.clone() + host.access_toml();
                 operators::record_change(host, all_facts);
                 host.release = release;
             }

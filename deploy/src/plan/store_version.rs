@@ -78,7 +78,8 @@ fn offered_store_version(desired: &DesiredState<'_>) -> Option<u32> {
 
 /// Returns the store version that `up --finish` would enable after `up`, if any.
 pub(super) fn pending_store_version(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<u32> {
-    let newest_on_disk = || facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max();
+    let newest_on_disk =
+        || facts.values().filter_map(|it| Some(it.data_dir.stored_versions?.newest)).max();
     let in_effect =
         newest_configuration(facts).map(|it| it.store_version).or_else(newest_on_disk)?;
     offered_store_version(desired).filter(|offered| *offered > in_effect)
@@ -97,7 +98,7 @@ pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Re
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
     ensure_no_old_release_runs(facts)?;
     let supported = match host.is_rollback() {
-        true => facts[&host.id].previous_store_versions,
+        true => facts[&host.id].installed.previous_store_versions,
         false => host.release.as_ref().and_then(|release| release.store_versions),
     };
     // Skip the check for a binary without a store version marker. It is not a node binary, so its
@@ -146,9 +147,10 @@ fn ensure_no_old_release_runs(facts: &AllFacts) -> Result<()> {
 /// Returns the store versions of the log entries that node `id` may have to apply, from its own
 /// disk or from a running member. Returns `None` for a new cluster.
 fn needed_by(id: u32, facts: &AllFacts) -> Option<StoreVersions> {
-    let own_disk = facts[&id].stored_versions;
+    let own_disk = facts[&id].data_dir.stored_versions;
     let Some(live) = newest_configuration(facts) else {
-        let newest = facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max()?;
+        let newest =
+            facts.values().filter_map(|it| Some(it.data_dir.stored_versions?.newest)).max()?;
         return Some(StoreVersions { oldest: own_disk.map_or(newest, |it| it.oldest), newest });
     };
     let members = facts::statuses(facts).filter(|status| live.member(status.id).is_some());

@@ -67,7 +67,7 @@ pub(super) fn up_with(
         }
         let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some(), encryption };
         let mut host_plan = host_plan(desired, host, host_facts, Some(cluster))?;
-        if host_facts.process.is_some() && !host_facts.has_settings() {
+        if host_facts.process.is_some() && !host_facts.installed.has_settings() {
             let name = &host.name;
             let note = message!(
                 "{name} is missing files, so it cannot roll back automatically: repair it by \
@@ -86,8 +86,11 @@ pub(super) fn up_with(
         {
             host_plan.steps.push(Step::ChangeAddresses { from, now, to });
         }
-        let settings_digest =
-            certificates::digest_for_plan(inventory, &host_plan.node_toml, host_facts.tls.as_ref());
+        let settings_digest = certificates::digest_for_plan(
+            inventory,
+            &host_plan.node_toml,
+            host_facts.settings.tls.as_ref(),
+        );
         plan.input_digests.insert(format!("node.toml of {}", host.name), settings_digest);
         if let Some(step) = backups::step(inventory, host_facts)? {
             plan.input_digests
@@ -129,7 +132,7 @@ pub(super) fn host_plan(
         setup: render::setup(desired.inventory, host).name(),
     };
     let mut steps = Vec::new();
-    if !facts.releases.iter().any(|installed| installed == release_name) {
+    if !facts.installed.releases.iter().any(|installed| installed == release_name) {
         steps.push(Step::Upload { release: release_name.to_owned(), bytes: release.bytes });
     }
     let is_cut_off = is_isolated(host, facts);
@@ -148,7 +151,7 @@ pub(super) fn host_plan(
         Some(Activation::Immediate)
     };
     if let Some(activation) = activation {
-        let from = facts.current.as_ref().map(|current| current.release.clone());
+        let from = facts.installed.current.as_ref().map(|current| current.release.clone());
         steps.push(Step::Deploy { from, to: release_name.to_owned(), activation });
     }
     steps.extend(match running {
@@ -190,8 +193,8 @@ fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Re
 /// Such a process needs `Stop` and `Start`, because a restart would begin an unconfirmed
 /// deployment, which needs the lost files to roll back to.
 fn runs_with_lost_files(host: &Host, facts: &Facts) -> bool {
-    let is_service_without_data = !host.is_node() && facts.data == Data::Blank;
-    facts.process.is_some() && (!facts.has_settings() || is_service_without_data)
+    let is_service_without_data = !host.is_node() && facts.data_dir.content == Data::Blank;
+    facts.process.is_some() && (!facts.installed.has_settings() || is_service_without_data)
 }
 
 /// Returns whether the node is moving to IPv6 and has already lost contact with the cluster. If the
@@ -214,11 +217,11 @@ fn preparation_steps(
     if preconditions::needs_setup(inventory, host, facts)? {
         steps.push(Step::SetUpSupervisor { boot: facts.supervisor.available_boot });
     }
-    if facts.data == Data::Blank {
+    if facts.data_dir.content == Data::Blank {
         steps.push(Step::Format);
     }
     if let Some(Cluster { is_running, .. }) = cluster
-        && !facts.files.contains_key(layout::MEMBERS)
+        && !facts.installed.files.contains_key(layout::MEMBERS)
     {
         steps.push(if is_running { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
     }
@@ -228,9 +231,9 @@ fn preparation_steps(
 /// Returns whether `deployment` is the host's current deployment, and the running process, if any,
 /// uses it too.
 fn is_deployed(facts: &Facts, running: Option<&Process>, deployment: &Deployment) -> bool {
-    facts.current.as_ref() == Some(deployment)
-        && facts.files.contains_key(SETTINGS)
-        && !facts.has_modified_settings()
+    facts.installed.current.as_ref() == Some(deployment)
+        && facts.installed.files.contains_key(SETTINGS)
+        && !facts.installed.has_modified_settings()
         && running.is_none_or(|process| process.deployment == *deployment)
 }
 
@@ -281,7 +284,8 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
     if process.release != name || process.deployment.release != name {
         because.push(format!("replace release {} with {name}", process.release));
     }
-    if process.deployment.settings != deployment.settings || facts.has_modified_settings() {
+    if process.deployment.settings != deployment.settings || facts.installed.has_modified_settings()
+    {
         because.push("its settings changed".to_owned());
     }
     if process.deployment.agent != deployment.agent {
@@ -298,21 +302,21 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
 }
 
 fn needs_access_settings(facts: &Facts, access: &str) -> bool {
-    facts.has_invalid_settings
-        || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
+    facts.installed.has_invalid_settings
+        || facts.installed.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
 }
 
 /// Returns whether a stopped node could fall back to its current release and settings if deploying
 /// `node_toml` fails.
 fn can_roll_back(host: &Host, facts: &Facts, node_toml: &str) -> bool {
-    let is_same_member = facts.files.contains_key(layout::MEMBERS)
-        && facts.values.is_same_node(&Values::parse(node_toml));
-    facts.identity().is_some()
-        && facts.has_settings()
-        && !facts.has_modified_binary()
-        && !facts.has_modified_settings()
+    let is_same_member = facts.installed.files.contains_key(layout::MEMBERS)
+        && facts.settings.values.is_same_node(&Values::parse(node_toml));
+    facts.data_dir.identity().is_some()
+        && facts.installed.has_settings()
+        && !facts.installed.has_modified_binary()
+        && !facts.installed.has_modified_settings()
         && (is_same_member || !host.is_node())
-        && facts.has_data_dir_of(host)
+        && facts.settings.has_data_dir_of(host)
 }
 
 /// Returns whether the host's copy of the inventory, or of a file that goes with it, is missing or
@@ -328,7 +332,8 @@ pub(super) fn needs_inventory_copy(
         (layout::SERVICES, render::service_listings(inventory, host)),
     ];
     Ok(files.into_iter().any(|(name, text)| {
-        facts.files.get(name) != text.map(|text| digest::of_bytes(text.as_bytes())).as_ref()
+        facts.installed.files.get(name)
+            != text.map(|text| digest::of_bytes(text.as_bytes())).as_ref()
     }))
 }
 

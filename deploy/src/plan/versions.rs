@@ -37,7 +37,7 @@ fn version_change(host: &HostPlan, facts: &AllFacts) -> Option<VersionChange> {
     let own = facts.get(&host.id)?;
     let to = match &host.release {
         Some(installed) => installed.version.as_ref(),
-        None => own.versions.get(release),
+        None => own.installed.versions.get(release),
     }?;
     // A new member is compared with the other nodes.
     let from = current_version(own).or_else(|| facts.values().filter_map(current_version).max())?;
@@ -45,5 +45,5 @@ fn version_change(host: &HostPlan, facts: &AllFacts) -> Option<VersionChange> {
 }
 
 fn current_version(facts: &Facts) -> Option<&Version> {
-    facts.versions.get(&facts.current.as_ref()?.release)
+    facts.installed.versions.get(&facts.installed.current.as_ref()?.release)
 }

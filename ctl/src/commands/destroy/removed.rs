@@ -62,7 +62,7 @@ async fn removed_member_id(host: &Host, inventory: &Inventory, context: &Context
             .on(&*host.name)
             .because(cause))
     };
-    let Some(identity) = found[&host.id].identity() else {
+    let Some(identity) = found[&host.id].data_dir.identity() else {
         let (deploy_dir, data_dir) = (host.deploy_dir.display(), host.data_dir.display());
         return refuse(format!(
             "no node is installed in {deploy_dir} with its data in {data_dir}. If another node has \

@@ -102,7 +102,11 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
                 true => Cell::new("crashed, restarting", Style::Bad),
                 false => Cell::new("stopped", Style::Warn),
             };
-            (state, "-".to_owned(), release(facts.current.as_ref().map(|current| &current.release)))
+            (
+                state,
+                "-".to_owned(),
+                release(facts.installed.current.as_ref().map(|current| &current.release)),
+            )
         }
     };
     let boot = facts.supervisor.boot;
@@ -111,8 +115,8 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
         process,
         uptime.into(),
         release,
-        data_cell(&facts.data),
-        or_dash(facts.data_disk.as_ref().map(|disk| size(disk.free_bytes))).into(),
+        data_cell(&facts.data_dir.content),
+        or_dash(facts.data_dir.disk.as_ref().map(|disk| size(disk.free_bytes))).into(),
         Cell::new(boot.to_string(), warn_if(boot == Boot::None)),
         (&facts.arch).into(),
         host.deploy_dir.display().to_string().into(),

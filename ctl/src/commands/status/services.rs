@@ -101,7 +101,7 @@ async fn read_over_ssh(inventory: &Inventory, host: &Host) -> Result<Status, Fai
         Report::Running(status) => Ok(*status),
         Report::Unresponsive => Err(Failure::Frozen("it is running but not responding".to_owned())),
         Report::Stopped => Err(match facts::read(&member).await {
-            Ok(facts) if !facts.has_settings() => Failure::NotInstalled,
+            Ok(facts) if !facts.installed.has_settings() => Failure::NotInstalled,
             Ok(facts) if facts.supervisor.is_stopped => Failure::StoppedByOperator,
             _ => Failure::Stopped("it is not running".to_owned()),
         }),

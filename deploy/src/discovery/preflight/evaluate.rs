@@ -289,7 +289,7 @@ pub(super) fn check_ports(host: &Host, probe: &Probe) -> Vec<CheckResult> {
 /// Checks the free space and free inodes for the data directory.
 fn check_data_disk(host: &Host, facts: &Facts) -> CheckResult {
     let data_dir = host.data_dir.display();
-    let Some(Disk { free_bytes: free, free_inodes: inodes }) = facts.data_disk else {
+    let Some(Disk { free_bytes: free, free_inodes: inodes }) = facts.data_dir.disk else {
         return warn(format!("cannot determine the free space for {data_dir}"));
     };
     let gib = free as f64 / (1_u64 << 30) as f64;
@@ -334,7 +334,7 @@ fn sorted(times: &[f64]) -> Vec<f64> {
 fn check_sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
     // On these file systems fsync never reaches a disk, so its latency is meaningless. The
     // `check_storage` check reports the problem.
-    if matches!(facts.volatile_data_dir, Some(Volatile::InMemory | Volatile::NeverSynced)) {
+    if matches!(facts.data_dir.volatile, Some(Volatile::InMemory | Volatile::NeverSynced)) {
         return Vec::new();
     }
     // Nothing was measured if the directory is not writable. The directory check already reports
@@ -437,7 +437,7 @@ mod tests {
     fn healthy() -> Inspection {
         let mut facts =
             Facts { arch: "x86_64".to_owned(), user: "ops".to_owned(), ..Facts::default() };
-        facts.data_disk = Some(Disk { free_bytes: 100 << 30, free_inodes: 1_000_000 });
+        facts.data_dir.disk = Some(Disk { free_bytes: 100 << 30, free_inodes: 1_000_000 });
         facts.supervisor.available_boot = Boot::Cron;
         let ports = vec![(6379, PortUse::Free), (7380, PortUse::Own)];
         let (syncs_us, is_clock_synchronized) = (vec![100; SYNCS], true);
@@ -478,8 +478,11 @@ mod tests {
         );
         check(|it| it.probe.is_listen_address_missing = true, &[("ports", Fail, "`listen`")]);
         let disk = |free_bytes, free_inodes| Some(Disk { free_bytes, free_inodes });
-        check(|it| it.facts.data_disk = disk(1 << 30, 9_999), &[("disk", Warn, "that disk soon")]);
-        check(|it| it.facts.data_disk = disk(9 << 30, 5), &[("disk", Fail, "5 inodes")]);
+        check(
+            |it| it.facts.data_dir.disk = disk(1 << 30, 9_999),
+            &[("disk", Warn, "that disk soon")],
+        );
+        check(|it| it.facts.data_dir.disk = disk(9 << 30, 5), &[("disk", Fail, "5 inodes")]);
         check(|it| it.probe.nofile = 1024, &[("nofile", Warn, "1024")]);
         check(|it| it.probe.nofile = 256, &[("nofile", Fail, "256")]);
         check(|it| it.probe.node_nofile = Some(1 << 20), &[]);
@@ -516,10 +519,10 @@ mod tests {
     #[test]
     fn host_whose_node_would_not_survive_a_reboot_does_not_pass() {
         use Outcome::{Fail, Warn};
-        let in_memory = |it: &mut Inspection| it.facts.volatile_data_dir = Some(Volatile::InMemory);
+        let in_memory = |it: &mut Inspection| it.facts.data_dir.volatile = Some(Volatile::InMemory);
         check(in_memory, &[("storage", Fail, "data_dir /var/lib/paxos is in memory")]);
         let temporary = Some(Volatile::Temporary);
-        check(|it| it.facts.volatile_deploy_dir = temporary, &[("storage", Fail, "/opt/paxos is")]);
+        check(|it| it.facts.installed.volatile = temporary, &[("storage", Fail, "/opt/paxos is")]);
         check(
             |it| it.probe.manually_mounted = vec![Directory::Data],
             &[("storage", Warn, "fstab")],

@@ -126,7 +126,7 @@ async fn check_custom_files(
     monitor: &Monitor,
     facts: &Facts,
 ) -> Result<(Outcome, String)> {
-    Ok(match custom_files::read(monitor, &facts.custom_files)? {
+    Ok(match custom_files::read(monitor, &facts.installed.custom_files)? {
         Wanted::Known(files) => {
             discovery::custom_files::check(member, &files).await?;
             let loaded = facts.service_status.as_ref().and_then(|it| it.custom_files.as_ref());

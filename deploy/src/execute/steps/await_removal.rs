@@ -34,7 +34,7 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
     while host_facts.process.is_some() && poll.next_try().await {
         host_facts = facts::read(member).await?;
     }
-    let has_stopped_itself = host_facts.process.is_none() && host_facts.is_removed;
+    let has_stopped_itself = host_facts.process.is_none() && host_facts.data_dir.is_removed;
     // The configuration number is needed only to write a new tombstone.
     let configuration =
         if has_stopped_itself { 0 } else { await_configuration_on_quorum(run, &plan.name).await? };

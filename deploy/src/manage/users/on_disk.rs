@@ -22,9 +22,11 @@ type Releases = BTreeMap<String, Release>;
 /// Returns the release that must be copied to a host before its users can be read. The installed
 /// release may be too old to read them.
 pub fn missing_release<'a>(releases: &'a Releases, facts: &Facts) -> Option<&'a Release> {
-    let has_data =
-        facts.data != Data::Blank || facts.data_left_in.is_some() || !facts.old_data.is_empty();
-    let is_missing = |it: &&Release| !facts.releases.iter().any(|name| *name == it.name());
+    let has_data = facts.data_dir.content != Data::Blank
+        || facts.data_dir.left_in.is_some()
+        || !facts.data_dir.old_data.is_empty();
+    let is_missing =
+        |it: &&Release| !facts.installed.releases.iter().any(|name| *name == it.name());
     releases.get(&facts.arch).filter(|_| has_data).filter(is_missing)
 }
 
@@ -73,16 +75,17 @@ async fn read_host(
 ) -> Result<Option<UsersOnDisk>> {
     // A running node makes the restore fail, unless an interrupted run of that restore started it.
     // The users that this run chose then came from the data that it set aside.
-    let has_data = facts.data != Data::Blank && facts.process.is_none();
+    let has_data = facts.data_dir.content != Data::Blank && facts.process.is_none();
     let data_dir = has_data.then(|| member.host.data_dir.display().to_string());
-    let current = Vec::from_iter(data_dir.iter().chain(&facts.data_left_in));
+    let current = Vec::from_iter(data_dir.iter().chain(&facts.data_dir.left_in));
     let mut old =
-        Vec::from_iter(facts.old_data.iter().filter(|it| !it.ends_with(layout::RECOVERY)));
+        Vec::from_iter(facts.data_dir.old_data.iter().filter(|it| !it.ends_with(layout::RECOVERY)));
     // Sort `replaced-TIME` by time, after the shorter names that an operator has chosen.
     old.sort_by_key(|path| (path.len(), *path));
     // Data that was set aside is stale, unless the restore that set it aside is still unfinished.
-    let unloaded_backup = facts.missing_backup.as_ref().or(facts.backup.as_ref());
-    let is_interrupted = unloaded_backup.is_some_and(|name| facts.replaced_by.contains(name));
+    let unloaded_backup = facts.data_dir.missing_backup.as_ref().or(facts.data_dir.backup.as_ref());
+    let is_interrupted =
+        unloaded_backup.is_some_and(|name| facts.data_dir.replaced_by.contains(name));
     let mut first_error = None;
     for directory in current.iter().chain(old.iter().rev()).take(DIRECTORIES_MAX) {
         match read_directory(member, release, directory).await {

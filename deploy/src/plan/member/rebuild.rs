@@ -44,7 +44,7 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
             && status.scrub.corrupt_count == 0
     };
     let is_healthy = facts.get(&host.id).is_some_and(|host_facts| {
-        host_facts.identity().is_some()
+        host_facts.data_dir.identity().is_some()
             && host_facts.status.as_ref().is_some_and(works_with_intact_data)
     });
     Ok(if is_healthy { host.id } else { free_id(desired.inventory, facts) })
@@ -63,8 +63,9 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
         ));
         return Ok(plan);
     };
-    let is_formatted_for_new_id =
-        |host_facts: &&Facts| host_facts.identity().is_some_and(|identity| identity.id == host.id);
+    let is_formatted_for_new_id = |host_facts: &&Facts| {
+        host_facts.data_dir.identity().is_some_and(|identity| identity.id == host.id)
+    };
     let Some(host_facts) =
         facts.get(&host.id).filter(|host_facts| !is_formatted_for_new_id(host_facts))
     else {
@@ -85,7 +86,7 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
     // Set files aside only if they belong to the old node. Any files in a newly configured data_dir
     // belong to another application, and `format` rejects them.
     new_node.steps.extend(
-        (host_facts.has_data_dir_of(host) || host_facts.identity().is_some())
+        (host_facts.settings.has_data_dir_of(host) || host_facts.data_dir.identity().is_some())
             .then_some(Step::SetAsidePrevious),
     );
     Ok(plan)
@@ -124,13 +125,17 @@ fn ensure_no_foreign_data(
     previous: u32,
 ) -> Result<()> {
     let uuid = &planner.leader.cluster_uuid;
-    let setting_differs =
-        |key, expected: &str| host_facts.values.setting(key).is_some_and(|value| value != expected);
+    let setting_differs = |key, expected: &str| {
+        host_facts.settings.values.setting(key).is_some_and(|value| value != expected)
+    };
     let is_foreign = setting_differs("cluster_uuid", uuid)
         || setting_differs("name", &host.name)
         || host_facts.start_error_reason() == Some(Reason::Foreign)
-        || host_facts.identity().is_some_and(|it| it.id != previous || it.cluster_uuid != *uuid);
-    let (cause, hint) = match &host_facts.data {
+        || host_facts
+            .data_dir
+            .identity()
+            .is_some_and(|it| it.id != previous || it.cluster_uuid != *uuid);
+    let (cause, hint) = match &host_facts.data_dir.content {
         _ if is_foreign => ("the directories on this host belong to another node", OTHER_DIR_HINT),
         Data::Unavailable { why } => (why.as_str(), TRY_LATER_HINT),
         _ => return Ok(()),
@@ -162,15 +167,10 @@ fn ensure_quorum_without(planner: &MembershipPlanner<'_>, name: &str, previous: 
 
 /// Predicts the host's state after [`Step::SetAsidePrevious`] has moved the old node's files aside.
 fn without_node(host_facts: &Facts) -> Facts {
-    let mut files = host_facts.files.clone();
-    files.retain(|name, _| ![SETTINGS, layout::ACCESS, layout::MEMBERS].contains(&name.as_str()));
-    Facts {
-        files,
-        current: None,
-        process: None,
-        status: None,
-        data: Data::Blank,
-        start_error: None,
-        ..host_facts.clone()
-    }
+    let mut after = Facts { process: None, status: None, start_error: None, ..host_facts.clone() };
+    let moved = [SETTINGS, layout::ACCESS, layout::MEMBERS];
+    after.installed.files.retain(|name, _| !moved.contains(&name.as_str()));
+    after.installed.current = None;
+    after.data_dir.content = Data::Blank;
+    after
 }

@@ -156,7 +156,7 @@ async fn rollback_just_after_an_automatic_rollback_undoes_no_second_change() {
     let plan = cluster.rollback(&BTreeMap::from([(1, cluster.facts().await)]));
     cluster.n1().session.call("undo", Undo(unconfirmed)).await.unwrap();
     cluster.execute(&plan, Duration::from_secs(60)).await.unwrap();
-    assert_eq!(cluster.facts().await.current.as_ref(), Some(&cluster.new));
+    assert_eq!(cluster.facts().await.installed.current.as_ref(), Some(&cluster.new));
 }
 
 /// Simulates a malicious leader, n1, that acknowledges every address change but never reports it in
