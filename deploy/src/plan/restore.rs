@@ -34,7 +34,8 @@ pub fn restore(
     // data.
     let found = || desired.inventory.hosts.iter().filter_map(|host| facts.get(&host.id));
     let is_ready = |found: &Facts| {
-        found.backup == Some(file.name()) && found.files.contains_key("members.toml")
+        found.data_dir.backup == Some(file.name())
+            && found.installed.files.contains_key("members.toml")
     };
     let cluster_has_started = |ready: &Facts| found().any(|other| has_started(other, ready));
     let all_are_ready = || found().all(|other| other.process.is_some() || is_ready(other));
@@ -67,15 +68,16 @@ pub fn restore(
                      other nodes too. Otherwise stop the cluster with `paxosctl stop --all` first",
                 ));
         }
-        let has_node_state = found.data != Data::Blank || found.files.contains_key("members.toml");
+        let has_node_state = found.data_dir.content != Data::Blank
+            || found.installed.files.contains_key("members.toml");
         // True if files left by a previous node would prevent the new node from starting.
-        let has_leftovers = found.files.contains_key("wiping")
-            || found.data_left_in.is_some()
-            || found.backup.as_deref().is_some_and(|name| !is_restore_file(name));
+        let has_leftovers = found.installed.files.contains_key("wiping")
+            || found.data_dir.left_in.is_some()
+            || found.data_dir.backup.as_deref().is_some_and(|name| !is_restore_file(name));
         // True if an interrupted run already copied the same backup.
-        let has_backup = found.backup == Some(file.name());
+        let has_backup = found.data_dir.backup == Some(file.name());
         if set_aside && (has_node_state || has_leftovers) {
-            if let Some(directory) = &found.data_left_in {
+            if let Some(directory) = &found.data_dir.left_in {
                 let name = &host.name;
                 notes.push(message!("the old data of {name} stays in {directory}").about(name));
             }
@@ -84,12 +86,12 @@ pub fn restore(
         } else if has_node_state && !has_backup {
             return Err(existing_data_error(host, found));
         }
-        found.backup = Some(file.name());
+        found.data_dir.backup = Some(file.name());
     }
     let mut plan = up_without_backup(desired, &prepared)?;
     plan.notes.extend(notes);
     for host in &mut plan.hosts {
-        let has_backup = facts[&host.id].backup == Some(file.name());
+        let has_backup = facts[&host.id].data_dir.backup == Some(file.name());
         if !has_backup || set_aside_ids.contains(&host.id) {
             host.steps.push(Step::CopyBackup(file.clone()));
         }
@@ -149,7 +151,8 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
     let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
     for (host, planned) in holders.into_iter().zip(&mut plan.hosts) {
         let found = &stopped[&host.id];
-        let Some(identity) = found.identity().filter(|_| check_installed(host, found).is_err())
+        let Some(identity) =
+            found.data_dir.identity().filter(|_| check_installed(host, found).is_err())
         else {
             continue;
         };
@@ -158,9 +161,9 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         let full_install = host_plan(desired, host, found, Some(cluster))?;
         let deploys = full_install.activation() == Some(Activation::Immediate);
         let is_needed_to_read = |step: &Step| match step {
-            Step::Upload { .. } => deploys || found.has_modified_binary(),
+            Step::Upload { .. } => deploys || found.installed.has_modified_binary(),
             Step::Deploy { .. } => deploys,
-            Step::WriteAccess { .. } => !found.has_settings(),
+            Step::WriteAccess { .. } => !found.installed.has_settings(),
             Step::SetUpSupervisor { .. } => true,
             _ => false,
         };
@@ -181,7 +184,8 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
 /// finished. That is the case once the command has set this host's data aside or started other
 /// nodes of the new cluster.
 fn is_unfinished(found: &Facts, facts: &AllFacts) -> bool {
-    let has_set_aside = backup_of(found).is_some_and(|name| found.replaced_by.contains(name));
+    let has_set_aside =
+        backup_of(found).is_some_and(|name| found.data_dir.replaced_by.contains(name));
     let any_has_started = || facts.values().any(|other| has_started(other, found));
     is_prepared(found) && (has_set_aside || any_has_started())
 }
@@ -189,14 +193,15 @@ fn is_unfinished(found: &Facts, facts: &AllFacts) -> bool {
 /// Returns whether the node on host `other` has started before and belongs to the same new cluster
 /// as the host `ready`.
 fn has_started(other: &Facts, ready: &Facts) -> bool {
-    let uuid = |found: &Facts| found.identity().map(|identity| identity.cluster_uuid.clone());
+    let uuid =
+        |found: &Facts| found.data_dir.identity().map(|identity| identity.cluster_uuid.clone());
     !is_prepared(other) && uuid(other).is_some() && uuid(other) == uuid(ready)
 }
 
 /// Returns the name of the backup being restored on this host, even if it was only partially
 /// copied.
 fn backup_of(found: &Facts) -> Option<&String> {
-    found.missing_backup.as_ref().or(found.backup.as_ref())
+    found.data_dir.missing_backup.as_ref().or(found.data_dir.backup.as_ref())
 }
 
 /// If a `restore` or `recover` is unfinished, returns the [`BackupFile::name`] of its backup.
@@ -208,106 +213,32 @@ pub fn interrupted_restore(facts: &AllFacts) -> Option<&str> {
 
 /// Returns the hosts whose disks `recover` reads. Fails if recovery is unnecessary or unsafe.
 fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'a Host>> {
-    const HEADLINE: &str = "cannot recover the cluster";
     let mut statuses = facts::statuses(facts);
     if let Some(status) = statuses.find(|status| status.leader.is_some()) {
-        return Err(Error::new(Kind::Guard, HEADLINE)
+        return Err(Error::new(Kind::Guard, CANNOT_RECOVER)
             .on(&*status.name)
             .because("the cluster has a leader, so a majority of the voters still has its data")
             .hint("`paxosctl status` shows how to repair or replace the other nodes"));
     }
-    replaced_data::ensure_accessible(HEADLINE, &Vec::from_iter(&inventory.hosts), facts)?;
+    replaced_data::ensure_accessible(CANNOT_RECOVER, &Vec::from_iter(&inventory.hosts), facts)?;
     let mut holders = Vec::new();
     let mut uuid: Option<&str> = None;
     for host in &inventory.hosts {
-        let Some(found) = facts.get(&host.id).filter(|found| !found.is_removed) else { continue };
-        let cannot_recover =
-            |cause: &str| Error::new(Kind::Guard, HEADLINE).on(&*host.name).because(cause);
-        if found.process.is_some() && (is_prepared(found) || found.data == Data::Blank) {
-            let cause = "a node is running on this host, but its data directory holds no data from the \
-                 cluster";
-            return Err(cannot_recover(cause).hint(format!(
-                "nothing was changed. If the node is still loading a backup, wait until `paxosctl status` \
-                 shows a leader. Otherwise stop it with `paxosctl stop -n {} --accept-quorum-loss`, then \
-                 run `paxosctl recover` again",
-                host.name
-            )));
-        }
-        if is_unfinished(found, facts) {
-            let cause = "an earlier `recover` or `restore` was interrupted on this host";
-            return Err(cannot_recover(cause).hint(
-                "nothing was changed. To finish the earlier command, run `paxosctl restore \
-                 --set-aside FILE`. FILE is the backup that the earlier `restore` used, or that the \
-                 earlier `recover` wrote. `paxosctl debug audit` shows who ran that command. If other disks \
-                 were lost since then, remove this host from the inventory instead, because its node has \
-                 never started",
-            ));
-        }
+        let Some(found) = facts.get(&host.id).filter(|found| !found.data_dir.is_removed) else {
+            continue;
+        };
+        ensure_no_new_node(host, found, facts)?;
         if is_prepared(found) {
             continue;
         }
-        if let Some(directory) = &found.data_left_in {
-            let cause = format!("its data is in {directory}, not in {}", host.data_dir.display());
-            return Err(cannot_recover(&cause).hint(
-                "nothing was changed. Restore this host's previous data_dir in the inventory, then \
-                 run `paxosctl recover` again",
-            ));
+        if let Some(identity) = readable_identity(host, found)? {
+            let first = *uuid.get_or_insert(&identity.cluster_uuid);
+            check_identity(host, identity, first)?;
+            holders.push(host);
         }
-        if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
-            return Err(failure.error(Kind::Guard, HEADLINE, host, found));
-        }
-        let (unreadable, remedy) = match &found.data {
-            Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
-                "the data directory has a journal, but no identity file".to_owned(),
-                move_data_away_hint(host),
-            ),
-            Data::Blank => continue,
-            Data::Identity(identity) => {
-                let first = *uuid.get_or_insert(&identity.cluster_uuid);
-                if first != identity.cluster_uuid {
-                    let cause = format!(
-                        "the data belongs to cluster {}, but the data of another host belongs to \
-                         cluster {first}",
-                        identity.cluster_uuid
-                    );
-                    return Err(cannot_recover(&cause).hint(
-                        "nothing was changed. Remove the hosts that hold the older cluster's data \
-                         from the inventory, then run `paxosctl recover` again",
-                    ));
-                }
-                if identity.id != host.id {
-                    let (id_on_disk, id_in_inventory) = (identity.id, host.id);
-                    let cause = format!(
-                        "the data belongs to node id {id_on_disk}, but the inventory says id \
-                         {id_in_inventory}"
-                    );
-                    return Err(cannot_recover(&cause).hint(format!(
-                        "nothing was changed. Set `id = {id_on_disk}` for this host in the \
-                         inventory, then run `paxosctl recover` again"
-                    )));
-                }
-                holders.push(host);
-                continue;
-            }
-            Data::Unidentified { files } => {
-                (describe_unknown_files(*files, host), move_data_away_hint(host))
-            }
-            Data::Unavailable { why } => (why.clone(), IF_LOST_HINT.to_owned()),
-            Data::Broken { output } => (output.clone(), IF_LOST_HINT.to_owned()),
-        };
-        let mut error = cannot_recover(&unreadable);
-        if let Some(failure) = StartFailure::of(host, found)
-            && failure.data() == DataState::MayBeIntact
-        {
-            error = cannot_recover(&failure.cause(host)).hint(failure.repair(host, found));
-        }
-        return Err(error.and_hint(format!(
-            "nothing was changed. This disk may hold the latest writes: run the command again once \
-             its data can be read. Otherwise, {remedy}"
-        )));
     }
     if holders.is_empty() {
-        let error = Error::new(Kind::Guard, HEADLINE)
+        let error = Error::new(Kind::Guard, CANNOT_RECOVER)
             .because("no host in the inventory holds data from the cluster");
         let repairs = replaced_data::repairs(inventory, facts);
         if repairs.is_empty() {
@@ -319,31 +250,122 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
     Ok(holders)
 }
 
+fn cannot_recover(host: &Host, cause: &str) -> Error {
+    Error::new(Kind::Guard, CANNOT_RECOVER).on(&*host.name).because(cause)
+}
+
+/// Fails if a node without the cluster's data runs on the host, or is partly set up on it.
+fn ensure_no_new_node(host: &Host, found: &Facts, facts: &AllFacts) -> Result<()> {
+    if found.process.is_some() && (is_prepared(found) || found.data_dir.content == Data::Blank) {
+        let cause =
+            "a node is running on this host, but its data directory holds no data from the cluster";
+        return Err(cannot_recover(host, cause).hint(format!(
+            "nothing was changed. If the node is still loading a backup, wait until `paxosctl \
+             status` shows a leader. Otherwise stop it with `paxosctl stop -n {} \
+             --accept-quorum-loss`, then run `paxosctl recover` again",
+            host.name
+        )));
+    }
+    if is_unfinished(found, facts) {
+        let cause = "an earlier `recover` or `restore` was interrupted on this host";
+        return Err(cannot_recover(host, cause).hint(
+            "nothing was changed. To finish the earlier command, run `paxosctl restore \
+             --set-aside FILE`. FILE is the backup that the earlier `restore` used, or that the \
+             earlier `recover` wrote. `paxosctl debug audit` shows who ran that command. If other \
+             disks were lost since then, remove this host from the inventory instead, because its \
+             node has never started",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the identity in the host's data directory, or `None` if the directory is empty. Fails if
+/// the host may hold data that cannot be read.
+fn readable_identity<'a>(host: &Host, found: &'a Facts) -> Result<Option<&'a Identity>> {
+    if let Some(directory) = &found.data_dir.left_in {
+        let cause = format!("its data is in {directory}, not in {}", host.data_dir.display());
+        return Err(cannot_recover(host, &cause).hint(
+            "nothing was changed. Restore this host's previous data_dir in the inventory, then \
+             run `paxosctl recover` again",
+        ));
+    }
+    if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
+        return Err(failure.error(Kind::Guard, CANNOT_RECOVER, host, found));
+    }
+    let (unreadable, remedy) = match &found.data_dir.content {
+        Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
+            "the data directory has a journal, but no identity file".to_owned(),
+            move_data_away_hint(host),
+        ),
+        Data::Blank => return Ok(None),
+        Data::Identity(identity) => return Ok(Some(identity)),
+        Data::Unidentified { files } => {
+            (describe_unknown_files(*files, host), move_data_away_hint(host))
+        }
+        Data::Unavailable { why } => (why.clone(), IF_LOST_HINT.to_owned()),
+        Data::Broken { output } => (output.clone(), IF_LOST_HINT.to_owned()),
+    };
+    let mut error = cannot_recover(host, &unreadable);
+    if let Some(failure) = StartFailure::of(host, found)
+        && failure.data() == DataState::MayBeIntact
+    {
+        error = cannot_recover(host, &failure.cause(host)).hint(failure.repair(host, found));
+    }
+    Err(error.and_hint(format!(
+        "nothing was changed. This disk may hold the latest writes: run the command again once \
+         its data can be read. Otherwise, {remedy}"
+    )))
+}
+
+/// Fails unless the data belongs to this host's node, and to the cluster with the uuid `first`.
+fn check_identity(host: &Host, identity: &Identity, first: &str) -> Result<()> {
+    if first != identity.cluster_uuid {
+        let cause = format!(
+            "the data belongs to cluster {}, but the data of another host belongs to \
+             cluster {first}",
+            identity.cluster_uuid
+        );
+        return Err(cannot_recover(host, &cause).hint(
+            "nothing was changed. Remove the hosts that hold the older cluster's data \
+             from the inventory, then run `paxosctl recover` again",
+        ));
+    }
+    if identity.id != host.id {
+        let (id_on_disk, id_in_inventory) = (identity.id, host.id);
+        let cause = format!(
+            "the data belongs to node id {id_on_disk}, but the inventory says id \
+             {id_in_inventory}"
+        );
+        return Err(cannot_recover(host, &cause).hint(format!(
+            "nothing was changed. Set `id = {id_on_disk}` for this host in the \
+             inventory, then run `paxosctl recover` again"
+        )));
+    }
+    Ok(())
+}
+
+const CANNOT_RECOVER: &str = "cannot recover the cluster";
 const IF_LOST_HINT: &str = "if the data is lost permanently, remove the host from the inventory";
 
 /// Predicts the host's state after its data has been set aside.
 fn without_data(found: &Facts) -> Facts {
-    let mut files = found.files.clone();
-    files.retain(|name, _| name == "inventory.toml");
-    Facts {
-        files,
-        values: Values::default(),
-        current: None,
-        previous: None,
-        stored_versions: None,
-        data_left_in: None,
-        data: Data::Blank,
-        start_error: None,
-        is_removed: false,
-        enrolled: Vec::new(),
-        ..found.clone()
-    }
+    let mut after = Facts { start_error: None, ..found.clone() };
+    after.settings.values = Values::default();
+    after.installed.files.retain(|name, _| name == "inventory.toml");
+    after.installed.current = None;
+    after.installed.previous = None;
+    after.data_dir.stored_versions = None;
+    after.data_dir.left_in = None;
+    after.data_dir.content = Data::Blank;
+    after.data_dir.is_removed = false;
+    after.data_dir.enrolled.clear();
+    after
 }
 
 /// Returns the error for a restore onto a host that already has data or belongs to a cluster.
 fn existing_data_error(host: &Host, found: &Facts) -> Error {
     let data_dir = host.data_dir.display();
-    let what = match &found.data {
+    let what = match &found.data_dir.content {
         Data::Unidentified { files } => describe_unknown_files(*files, host),
         Data::Unavailable { why } => why.clone(),
         Data::Broken { output } => format!("{data_dir} holds data: {output}"),
