@@ -1,4 +1,5 @@
-//! Reads the tables of an inventory. All keys and their defaults are defined here.
+//! Reads the tables of an inventory. All keys and their defaults are defined here, and
+//! `hosts/keys.toml` describes them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -54,7 +55,55 @@ const DEFAULT_MONITOR: Monitor = Monitor {
 pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
     root.schema("upgrade paxosctl");
-    let mut inventory = Inventory {
+    let mut inventory = default_inventory(directory);
+    set(&mut inventory.cluster, root.table("cluster", |table| read_cluster(table, directory)));
+    let mut defaults = default_host(directory);
+    root.table("defaults", |table| {
+        read_node_settings(table, &mut defaults);
+        table.table("ssh", |ssh| {
+            set(&mut inventory.max_parallel, ssh.integer("max_parallel", 1..=256));
+            read_ssh(ssh, &mut defaults.ssh, directory);
+        });
+    });
+    root.table("guard", |table| read_guard(table, &mut inventory.guard));
+    let has_tls_key = read_security(root, &mut inventory, directory);
+    inventory.default_monitor = default_monitor(&defaults, &inventory.cluster.name);
+    let monitor =
+        root.table("monitoring", |table| read_monitoring(table, &mut inventory, directory));
+    let monitor = monitor.flatten();
+    let read_backup =
+        |table: &Section<'_>| backup::read(table, |text| resolve_local_path(text, directory));
+    inventory.backup = root.table("backup", read_backup).flatten();
+    if let Some(problem) = count_error(root) {
+        root.findings.add(problem);
+        return Draft { inventory, root: root.content, tables: Vec::new(), is_incomplete: true };
+    }
+
+    let hosts = root.tables("host", |table| {
+        read_host(table, &defaults, directory).map(|host| (host, table.content))
+    });
+    let is_incomplete = hosts.iter().any(Option::is_none);
+    let (hosts, mut tables): (_, Vec<_>) = hosts.into_iter().flatten().unzip();
+    inventory.hosts = hosts;
+    if !has_tls_key && inventory.is_loopback_only() {
+        inventory.tls = None;
+    }
+
+    inventory.default_gateway = default_gateway(&defaults, &inventory.cluster.name);
+    let gateways = root.tables("gateway", |table| {
+        Some((read_gateway(table, &inventory.default_gateway, directory)?, table.content))
+    });
+    inventory.security.scrape_from.extend(monitor.iter().map(|(host, _)| host.advertise.clone()));
+    for (host, table) in gateways.into_iter().flatten().chain(monitor) {
+        inventory.services.push(host);
+        tables.push(table);
+    }
+    Draft { inventory, root: root.content, tables, is_incomplete }
+}
+
+/// Returns an inventory without hosts.
+fn default_inventory(directory: &Path) -> Inventory {
+    Inventory {
         cluster: Cluster::default(),
         hosts: Vec::new(),
         services: Vec::new(),
@@ -72,21 +121,16 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
         origin: String::new(),
         text: String::new(),
         warnings: Problems::default(),
-    };
-    set(&mut inventory.cluster, root.table("cluster", |table| read_cluster(table, directory)));
-    let mut defaults = default_host(directory);
-    root.table("defaults", |table| {
-        read_node_settings(table, &mut defaults);
-        table.table("ssh", |ssh| {
-            set(&mut inventory.max_parallel, ssh.integer("max_parallel", 1..=256));
-            read_ssh(ssh, &mut defaults.ssh, directory);
-        });
-    });
-    root.table("guard", |table| {
-        inventory.guard.spread = table.parsed("spread", word);
-        let max_lag_slots = table.integer("max_lag_slots", 0..=i64::MAX.into());
-        set(&mut inventory.guard.max_lag_slots, max_lag_slots);
-    });
+    }
+}
+
+fn read_guard(table: &Section<'_>, guard: &mut Guard) {
+    guard.spread = table.parsed("spread", word);
+    set(&mut guard.max_lag_slots, table.integer("max_lag_slots", 0..=i64::MAX.into()));
+}
+
+/// Reads `[security]`, or sets its defaults. Returns whether the table has a `tls` key.
+fn read_security(root: &Section<'_>, inventory: &mut Inventory, directory: &Path) -> bool {
     let automatic = Tls::automatic(directory.join(format!("{}.ca.pem", inventory.cluster.name)));
     inventory.tls = Some(automatic.clone());
     let has_tls_key = root.table("security", |table| {
@@ -94,68 +138,40 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
         inventory.tls = tls::read(table, automatic, |text| resolve_local_path(text, directory));
         table.get("tls").is_some()
     });
-    inventory.default_monitor = Host {
-        name: "monitor".to_owned(),
-        http_port: 7_384,
-        role_settings: RoleSettings::Monitor(DEFAULT_MONITOR),
-        ..default_service(&defaults, &inventory.cluster.name, "monitor")
-    };
-    let mut monitor = None;
-    root.table("monitoring", |table| {
-        let interval = table.parsed("scrape_interval", duration);
-        set(&mut inventory.monitoring.scrape_interval, interval);
-        let defaults = &inventory.default_monitor;
-        let read =
-            |table: &Section<'a>| Some((read_monitor(table, defaults, directory)?, table.content));
-        monitor = table.table("host", read).flatten();
-        let settings = monitor.as_ref().and_then(|(host, _)| host.monitor());
-        let read = |table: &Section<'_>| {
-            alerts::read(table, settings, |text| resolve_local_path(text, directory))
-        };
-        set(&mut inventory.monitoring.alerts, table.table("alerts", read));
-    });
-    let read_backup =
-        |table: &Section<'_>| backup::read(table, |text| resolve_local_path(text, directory));
-    inventory.backup = root.table("backup", read_backup).flatten();
-    let lists = [("host", HOSTS_MAX), ("gateway", GATEWAYS_MAX)];
-    for (list, key, count_max) in lists.map(|(key, count_max)| (root.get(key), key, count_max)) {
-        let Some(first_surplus) = list.and_then(|list| list.items().get(count_max)) else {
-            continue;
-        };
-        let message = format!("an inventory can have at most {count_max} {key}s");
-        let problem = Problem::error(&first_surplus.span, message);
-        root.findings.add(problem.hint("use a separate inventory for each cluster"));
-        return Draft { inventory, root: root.content, tables: Vec::new(), is_incomplete: true };
-    }
-    let hosts = root.tables("host", |table| {
-        read_host(table, &defaults, directory).map(|host| (host, table.content))
-    });
-    let is_incomplete = hosts.iter().any(Option::is_none);
-    let (hosts, mut tables): (_, Vec<_>) = hosts.into_iter().flatten().unzip();
-    inventory.hosts = hosts;
-    if has_tls_key != Some(true) && inventory.is_loopback_only() {
-        inventory.tls = None;
-    }
+    has_tls_key.unwrap_or(false)
+}
 
-    inventory.default_gateway = Host {
-        client_port: 6_379,
-        http_port: 7_383,
-        role_settings: RoleSettings::Gateway {
-            hold: Duration::from_secs(15),
-            memory_bytes: 1 << 30,
-            has_socket: false,
-        },
-        ..default_service(&defaults, &inventory.cluster.name, "gateway")
+/// Reads `[monitoring]`. Returns the monitor, if there is one, and its table.
+fn read_monitoring<'a>(
+    table: &Section<'a>,
+    inventory: &mut Inventory,
+    directory: &Path,
+) -> Option<(Host, &'a Spanned)> {
+    set(&mut inventory.monitoring.scrape_interval, table.parsed("scrape_interval", duration));
+    let defaults = &inventory.default_monitor;
+    let read =
+        |table: &Section<'a>| Some((read_monitor(table, defaults, directory)?, table.content));
+    let monitor = table.table("host", read).flatten();
+    let settings = monitor.as_ref().and_then(|(host, _)| host.monitor());
+    let read = |table: &Section<'_>| {
+        alerts::read(table, settings, |text| resolve_local_path(text, directory))
     };
-    let gateways = root.tables("gateway", |table| {
-        Some((read_gateway(table, &inventory.default_gateway, directory)?, table.content))
-    });
-    inventory.security.scrape_from.extend(monitor.iter().map(|(host, _)| host.advertise.clone()));
-    for (host, table) in gateways.into_iter().flatten().chain(monitor) {
-        inventory.services.push(host);
-        tables.push(table);
+    set(&mut inventory.monitoring.alerts, table.table("alerts", read));
+    monitor
+}
+
+/// Returns an error if the inventory lists too many hosts or gateways.
+fn count_error(root: &Section<'_>) -> Option<Problem> {
+    let lists = [("host", HOSTS_MAX), ("gateway", GATEWAYS_MAX)];
+    // Request both keys first, because a key that is never requested is reported as unknown.
+    for (list, key, count_max) in lists.map(|(key, count_max)| (root.get(key), key, count_max)) {
+        if let Some(first_surplus) = list.and_then(|list| list.items().get(count_max)) {
+            let message = format!("an inventory can have at most {count_max} {key}s");
+            let problem = Problem::error(&first_surplus.span, message);
+            return Some(problem.hint("use a separate inventory for each cluster"));
+        }
     }
-    Draft { inventory, root: root.content, tables, is_incomplete }
+    None
 }
 
 fn read_cluster(table: &Section<'_>, directory: &Path) -> Cluster {
@@ -219,6 +235,28 @@ fn default_service(defaults: &Host, cluster: &str, kind: &str) -> Host {
         data_dir: sibling_dir(&defaults.data_dir),
         limits: Limits::default(),
         ..defaults.clone()
+    }
+}
+
+fn default_gateway(defaults: &Host, cluster: &str) -> Host {
+    Host {
+        client_port: 6_379,
+        http_port: 7_383,
+        role_settings: RoleSettings::Gateway {
+            hold: Duration::from_secs(15),
+            memory_bytes: 1 << 30,
+            has_socket: false,
+        },
+        ..default_service(defaults, cluster, "gateway")
+    }
+}
+
+fn default_monitor(defaults: &Host, cluster: &str) -> Host {
+    Host {
+        name: "monitor".to_owned(),
+        http_port: 7_384,
+        role_settings: RoleSettings::Monitor(DEFAULT_MONITOR),
+        ..default_service(defaults, cluster, "monitor")
     }
 }
 
