@@ -28,7 +28,7 @@ const VALUES_CHARS_MAX: usize = 200;
 /// Requests that changed nothing are not listed. The table names up to 10 keys per write; `-o wide`
 /// and `-o json` name all of them.
 ///
-/// To undo a write, pass its position to `paxosctl backup --before`, and the resulting file to
+/// To undo a write, pass its position to `backup --before`, and the resulting file to
 /// `paxosctl import`.
 ///
 /// The command replays the log on this machine, which needs enough memory for the cluster's data.
