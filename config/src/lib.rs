@@ -32,6 +32,7 @@ pub use check::VOTERS_MAX;
 pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};
 pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
+pub use read::read_file;
 pub use store_versions::{Marker, StoreVersions};
 pub use tls::ClientTls;
 

@@ -19,7 +19,12 @@ const NEWER_FILE: &str = "start the release that wrote this file, or a newer one
 impl NodeConfig {
     pub fn load(path: impl AsRef<Path>) -> Result<NodeConfig, Problems> {
         let path = path.as_ref();
-        let (mut text, mut origin) = (read_file(path)?, path.display().to_string());
+        NodeConfig::load_text(read_file(path)?, path)
+    }
+
+    /// Like [`NodeConfig::load`], if the caller has already read `text` from `path`.
+    pub fn load_text(mut text: String, path: &Path) -> Result<NodeConfig, Problems> {
+        let mut origin = path.display().to_string();
         if text.trim_end().ends_with(RELOADED_BELOW) {
             text += &read_file(&path.with_file_name(ACCESS_FILE))?;
             origin += &format!(" (continued in {ACCESS_FILE})");
@@ -57,7 +62,7 @@ impl Behaviour {
     }
 }
 
-pub(crate) fn read_file(path: &Path) -> Result<String, Problems> {
+pub fn read_file(path: &Path) -> Result<String, Problems> {
     crate::text::read(path).map_err(|error| {
         Problem::error(&NOWHERE, format!("cannot read {}: {error}", path.display())).into()
     })

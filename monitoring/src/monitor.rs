@@ -1,6 +1,6 @@
 //! Generates the configuration files and command lines for Prometheus, [`alertmanager`] and
-//! [`grafana`]. The `service` crate runs these components on a host, and `paxosctl monitor render`
-//! writes the files for the operator's own installation.
+//! [`grafana`]. The `monitor-service` crate runs these components on a host, and
+//! `paxosctl monitor render` writes the files for the operator's own installation.
 //!
 //! ```text
 //! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, custom/, data/

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use api::admin::Request;
 use api::crash::Position;
+use api::service::Kind;
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use journal::Cursor;
@@ -216,30 +217,68 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     1
 }
 
+/// What this process runs, as stated by its settings file.
+enum Role {
+    Node(Box<NodeConfig>),
+    Service(Box<Runner>),
+}
+
+impl Role {
+    /// Reads the file only once, because it may be a pipe.
+    fn load(path: &Path) -> Result<Role, config::Problems> {
+        let text = config::read_file(path)?;
+        Ok(match service::is_described_by(&text) {
+            true => Role::Service(Box::new(Runner::parse(&text, path)?)),
+            false => Role::Node(Box::new(NodeConfig::load_text(text, path)?)),
+        })
+    }
+}
+
+const NEEDS_NODE: &str =
+    "this command requires a node, but the settings are for a gateway or a monitor";
+
 fn run_service(runner: &Runner, verb: Option<Action>, is_check_only: bool) -> Result<()> {
-    const NEEDS_NODE: &str =
-        "this command requires a node, but the settings are for a gateway or a monitor";
     match verb {
         None if is_check_only => print_line("the settings are valid"),
         None => {
             node::os::memory::start_purging()?;
-            runner.run(&format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE))?;
+            let release = format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE);
+            match &runner.settings.service {
+                Kind::Gateway(own) => runner.run_gateway(own, &release)?,
+                Kind::Monitor(own) => monitor_service::run(runner, own, &release)?,
+            }
         }
         Some(Action::Format) => runner.format()?,
         Some(Action::Identity) => print_line(runner.identity()?),
         Some(Action::AwaitIdle) => runner.await_idle()?,
         Some(Action::Get { page }) if page == "/status" => print_line(&runner.status()?),
-        Some(Action::Admin { verb, args }) => match Request::parse(&[vec![verb], args].concat()) {
-            Ok(Request::Reload { file: None }) => runner.await_reload()?,
-            Ok(Request::TestAlert { seconds }) => {
-                print_line(&runner.send_test_alert(Duration::from_secs(seconds))?);
-            }
-            Ok(Request::Silence(change)) => runner.change_silences(&change)?,
-            _ => bail!(NEEDS_NODE),
-        },
+        Some(Action::Admin { verb, args }) => ask_service(runner, &[vec![verb], args].concat())?,
         Some(_) => bail!(NEEDS_NODE),
     }
     Ok(())
+}
+
+fn ask_service(runner: &Runner, words: &[String]) -> Result<()> {
+    match (Request::parse(words), &runner.settings.service) {
+        (Ok(Request::Reload { file: None }), Kind::Gateway(_)) => {
+            runner.await_reload(&runner.read_access()?, async { Ok(()) })
+        }
+        (Ok(Request::Reload { file: None }), Kind::Monitor(own)) => {
+            monitor_service::await_reload(runner, own)
+        }
+        (Ok(Request::TestAlert { seconds }), Kind::Monitor(own)) => {
+            let within = Duration::from_secs(seconds);
+            let deliveries = monitor_service::send_test_alert(runner, own, within)?;
+            print_line(&serde_json::to_string(&deliveries)?);
+            Ok(())
+        }
+        (Ok(Request::Silence(change)), Kind::Monitor(own)) => {
+            monitor_service::change_silences(runner, own, &change)
+        }
+        (Ok(Request::TestAlert { .. }), _) => bail!("a gateway does not send alerts"),
+        (Ok(Request::Silence(_)), _) => bail!("a gateway has no silences"),
+        _ => bail!(NEEDS_NODE),
+    }
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
@@ -256,19 +295,20 @@ fn run(cli: Cli) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let path = cli.config.context("no settings file given: pass --config PATH")?;
-    let config = NodeConfig::load(&path).context("cannot load this node's settings");
-    if config.is_err()
-        && let Some(runner) = Runner::load(&path)
-    {
-        return run_service(&runner, cli.verb, cli.check).map(|()| ExitCode::SUCCESS);
+    match Role::load(&path).context("cannot load this node's settings") {
+        Ok(Role::Node(config)) => return run_node(*config, path, cli.verb, cli.check),
+        Ok(Role::Service(runner)) => run_service(&runner, cli.verb, cli.check)?,
+        Err(error) if matches!(cli.verb, Some(Action::Diagnose)) => {
+            print_line(&serde_json::to_string(&diagnosis::classify(&error))?);
+        }
+        Err(error) => return Err(error),
     }
-    if let (Err(error), Some(Action::Diagnose)) = (&config, &cli.verb) {
-        print_line(&serde_json::to_string(&diagnosis::classify(error))?);
-        return Ok(ExitCode::SUCCESS);
-    }
-    let config = config?;
-    match cli.verb {
-        None if cli.check => print_line(&format!("{} is valid", path.display())),
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_node(config: NodeConfig, path: PathBuf, verb: Option<Action>, is_check_only: bool) -> Result<ExitCode> {
+    match verb {
+        None if is_check_only => print_line(&format!("{} is valid", path.display())),
         None => {
             // Fail early, so that no directory is created for a node that was never formatted.
             identity::load(&config)?;

@@ -1,11 +1,11 @@
-//! Runs a gateway or a monitor on a host. These two kinds of process are the *services* of a cluster.
+//! Runs the *services* of a cluster, which are its gateways and its monitor. This crate has what
+//! they share, and the gateway's process. The monitor's is in `monitor-service`.
 //!
 //! `paxos-node` calls this crate if its settings file describes a gateway or monitor. A service
 //! supports the same commands as a node, so all three roles share one binary, one host agent, and
 //! one mechanism for confirming or rolling back a deployment.
 
 mod gateway_service;
-mod monitor_service;
 mod service;
 
 use std::fs;
@@ -13,15 +13,14 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use api::admin::SilenceChange;
-use api::service::{Kind, Settings, Status};
-use tokio::signal::unix::{SignalKind, signal};
+use anyhow::{Context, Result, ensure};
+use api::service::{Access, GatewaySettings, Kind, Settings, Status};
+use config::{NOWHERE, Problem, Problems};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 
 use self::gateway_service::{GatewayService, shutdown, siblings};
-use self::monitor_service::{MonitorService, alerting};
 use self::service::RESPONSE_TIMEOUT;
+pub use self::service::Service;
 
 /// The file that marks the data directory. The host agent waits for it to appear before starting
 /// the service, because the directory's file system may be mounted late.
@@ -31,21 +30,43 @@ const IDENTITY_FILE: &str = "identity";
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
 const LOG_DAYS: usize = 7;
 
+/// Returns whether the settings file `text` is a service's. Only these have the key of
+/// [`Settings::service`].
+pub fn is_described_by(text: &str) -> bool {
+    text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("companion"))
+}
+
 pub struct Runner {
-    settings: Settings,
-    access_file: PathBuf,
+    pub settings: Settings,
+    pub access_file: PathBuf,
 }
 
 impl Runner {
-    /// Loads the settings file at `path`. Returns `None` if it does not describe a gateway or
-    /// monitor.
-    pub fn load(path: &Path) -> Option<Runner> {
-        let settings = toml::from_str(&fs::read_to_string(path).ok()?).ok()?;
-        Some(Runner { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
+    /// Parses `text`, the contents of the settings file at `path`.
+    pub fn parse(text: &str, path: &Path) -> Result<Runner, Problems> {
+        let settings = toml::from_str(text).map_err(|error| {
+            let (path, cause) = (path.display(), error.message());
+            let message = format!("{path} has invalid settings for a gateway or monitor: {cause}");
+            Problem::error(&NOWHERE, message)
+        })?;
+        Ok(Runner { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
     }
 
-    /// Runs the gateway or monitor until SIGTERM. `release` is this binary's release name.
-    pub fn run(&self, release: &str) -> Result<()> {
+    /// Runs the gateway until SIGTERM. `release` is this binary's release name.
+    pub fn run_gateway(&self, own: &GatewaySettings, release: &str) -> Result<()> {
+        self.run(release, async |access| {
+            let stop = shutdown::stop_signal(&self.settings)?;
+            let deploy_dir = self.access_file.parent().unwrap_or(Path::new(""));
+            Ok((GatewayService::start(&self.settings, own, deploy_dir, access).await?, stop))
+        })
+    }
+
+    /// Runs the service that `start` returns, until the future that it returns completes.
+    pub fn run<S: Service, Stop: Future<Output = ()>>(
+        &self,
+        release: &str,
+        start: impl AsyncFnOnce(&Access) -> Result<(S, Stop)>,
+    ) -> Result<()> {
         let Runner { settings, access_file } = self;
         self.identity()?;
         let files = RollingFileAppender::builder()
@@ -61,26 +82,15 @@ impl Runner {
         };
         let filter = monitoring::logging::parse_filter("info").expect("the filter is valid");
         let _ = monitoring::logging::start(filter, queue);
-        let access = service::read_access(access_file)?;
+        let access = self.read_access()?;
         block_on(async {
-            match &settings.service {
-                Kind::Gateway(role_settings) => {
-                    let stop = shutdown::stop_signal(settings)?;
-                    let deploy_dir = access_file.parent().unwrap_or(Path::new(""));
-                    let gateway =
-                        GatewayService::start(settings, role_settings, deploy_dir, &access).await?;
-                    service::run(gateway, stop, settings, release, access_file, access).await
-                }
-                Kind::Monitor(role_settings) => {
-                    let monitor =
-                        MonitorService::start(settings, role_settings, access_file, &access)
-                            .await?;
-                    let mut terminate = signal(SignalKind::terminate())?;
-                    let stop = async { _ = terminate.recv().await };
-                    service::run(monitor, stop, settings, release, access_file, access).await
-                }
-            }
+            let (started, stop) = start(&access).await?;
+            service::run(started, stop, settings, release, access_file, access).await
         })
+    }
+
+    pub fn read_access(&self) -> Result<Access> {
+        service::read_access(&self.access_file)
     }
 
     /// Marks the data directory as belonging to a gateway or monitor.
@@ -118,20 +128,17 @@ impl Runner {
         Ok(serde_json::to_string(&status)?)
     }
 
-    /// Waits until the running process has loaded the current `access.toml` and alert secrets.
-    pub fn await_reload(&self) -> Result<()> {
-        let access = service::read_access(&self.access_file)?;
-        let resolved = alerting::resolve(&access, &self.access_file)?;
+    /// Waits until the running process has loaded `access`, and then for `accepted`.
+    pub fn await_reload(
+        &self,
+        access: &Access,
+        accepted: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let wait = async {
             while self.read_status().await?.revision != access.revision {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            match &self.settings.service {
-                Kind::Gateway(_) => Ok(()),
-                Kind::Monitor(own) => {
-                    alerting::await_accepted(&self.settings.data_dir, own, &resolved).await
-                }
-            }
+            accepted.await
         };
         let timeout_message =
             "the process did not load its new settings; see its log for the reason";
@@ -149,24 +156,6 @@ impl Runner {
         })
     }
 
-    /// Sends a test alert from a running monitor. Returns the delivery result for each receiver, as
-    /// JSON.
-    pub fn send_test_alert(&self, within: Duration) -> Result<String> {
-        let Kind::Monitor(role_settings) = &self.settings.service else {
-            bail!("a gateway does not send alerts")
-        };
-        let deliveries = block_on(monitor_service::test_alert::send(self, role_settings, within))?;
-        Ok(serde_json::to_string(&deliveries)?)
-    }
-
-    /// Creates or removes the silences for a planned stop. The monitor must be running.
-    pub fn change_silences(&self, change: &SilenceChange) -> Result<()> {
-        let Kind::Monitor(role_settings) = &self.settings.service else {
-            bail!("a gateway has no silences")
-        };
-        block_on(monitor_service::silences::change(self, role_settings, change))
-    }
-
     /// Reads the status of the gateway process `pid`. While a deployment is unconfirmed, the old
     /// process still serves the HTTP port, and a response from that process must not confirm the
     /// new one.
@@ -179,13 +168,26 @@ impl Runner {
         Ok(status)
     }
 
-    async fn read_status(&self) -> Result<Status> {
+    pub async fn read_status(&self) -> Result<Status> {
         service::read_status(&self.settings).await
     }
 }
 
 /// Runs `work` on a single-threaded runtime. All tasks must stay on the main thread, because a
 /// child process is killed when the thread that spawned it exits.
-fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn companion_key_selects_a_service_even_if_its_settings_are_invalid() {
+        let text = "name = 'g1'\n[companion.gateway]\n";
+        assert!(is_described_by(text) && Runner::parse(text, Path::new("node.toml")).is_err());
+        assert!(is_described_by("[companion.monitor.programs]"));
+        assert!(!is_described_by("name = 'companion'\n[listen]\n"));
+    }
 }

@@ -18,7 +18,8 @@ use tokio::sync::watch;
 
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) trait Service {
+#[expect(async_fn_in_trait, reason = "a service runs on one thread, so it needs no `Send` bound")]
+pub trait Service {
     /// The interval between calls to [`Service::poll`].
     const POLL_INTERVAL: Duration;
 

@@ -9,7 +9,7 @@ use crate::make_target::checkout;
 use crate::sources::{Package, Source};
 
 /// Each crate's directory and name, and the crates that it may depend on outside of tests.
-const CRATES: [(&str, &str, &[&str]); 28] = [
+const CRATES: [(&str, &str, &[&str]); 29] = [
     (
         "ctl",
         "ctl",
@@ -60,6 +60,7 @@ const CRATES: [(&str, &str, &[&str]); 28] = [
             "certificate",
             "monitoring",
             "service",
+            "monitor-service",
         ],
     ),
     ("node/store", "store", &["lua", "resp", "rules", "config"]),
@@ -74,6 +75,7 @@ const CRATES: [(&str, &str, &[&str]); 28] = [
     ("config/api", "api", &[]),
     ("config/certificate", "certificate", &[]),
     ("monitoring", "monitoring", &["api", "config"]),
+    ("monitoring/service", "monitor-service", &["api", "certificate", "monitoring", "service"]),
 ];
 
 #[test]

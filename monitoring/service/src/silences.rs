@@ -18,11 +18,10 @@ use monitoring::monitor::alertmanager::INHIBITOR_ALERT;
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use service::Runner;
 use tokio::time::sleep;
 
 use super::{accepts_connections, direct_alerts, read_password, web};
-use crate::Runner;
-use crate::service::read_access;
 
 const CREATOR: &str = "paxosctl";
 const QUORUM_LOST: &str = "PaxosQuorumLost";
@@ -323,7 +322,7 @@ pub(crate) async fn change(
     settings: &MonitorSettings,
     change: &SilenceChange,
 ) -> Result<()> {
-    let (access, cluster) = (read_access(&runner.access_file)?, &runner.settings.cluster);
+    let (access, cluster) = (runner.read_access()?, &runner.settings.cluster);
     let missing = runner.read_status().await?.missing_components;
     let own = read_password(&runner.settings.data_dir)?.alertmanager(settings.alertmanager);
     let own = Some(own).filter(|_| !missing.iter().any(|name| name == "alertmanager"));

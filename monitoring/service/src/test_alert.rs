@@ -7,12 +7,11 @@ use anyhow::{Context, Result, ensure};
 use api::alertmanager::Alertmanager;
 use api::service::{Delivery, DeliveryOutcome, MonitorSettings};
 use serde_json::Value;
+use service::{Runner, Service};
 use tokio::time::sleep;
 
 use super::deliveries::{self, Attempts};
 use super::{MonitorService, direct_alerts, read_password, web};
-use crate::Runner;
-use crate::service::{Service, read_access};
 
 /// How long the test alert fires on an external Alertmanager. Longer than the usual `group_wait`,
 /// because Alertmanager drops an alert that resolves before then.
@@ -28,7 +27,7 @@ pub(crate) async fn send(
 ) -> Result<Vec<Delivery>> {
     // Give the running monitor time to load the secrets from the last `paxosctl up`.
     sleep(2 * MonitorService::POLL_INTERVAL).await;
-    let access = read_access(&runner.access_file)?;
+    let access = runner.read_access()?;
     let id = UNIX_EPOCH.elapsed()?.as_millis().to_string();
     let alert = direct_alerts::test(&runner.settings.cluster, &id);
     let mut results = Vec::new();

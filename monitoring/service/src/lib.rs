@@ -2,7 +2,7 @@
 //! runs whichever of these components are installed on the host. Every second, it checks that an
 //! outage would result in a notification.
 
-pub(crate) mod alerting;
+mod alerting;
 mod component;
 mod custom_files;
 mod deliveries;
@@ -10,8 +10,8 @@ mod direct_alerts;
 mod disk;
 mod periodic;
 mod samples;
-pub(crate) mod silences;
-pub(crate) mod test_alert;
+mod silences;
+mod test_alert;
 mod web;
 
 use std::io::ErrorKind;
@@ -21,8 +21,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use api::admin::SilenceChange;
 use api::custom_files::{CustomFiles, CustomFilesStatus, PrometheusAdditions, redact_yaml_error};
-use api::service::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
+use api::service::{Access, Delivery, MonitorSettings, ScrapeTarget, Settings, Status};
 use futures_util::future::join_all;
 use monitoring::exposition::Exposition;
 use monitoring::http::server::HttpResponse;
@@ -30,13 +31,14 @@ use monitoring::metrics::monitor::{GATEWAY_HOST_UP, TABLE};
 use monitoring::monitor;
 use monitoring::monitor::password::{self, Password};
 use monitoring::monitor::{custom, grafana};
+use service::{Runner, Service, block_on};
 use tokio::net::TcpStream;
+use tokio::signal::unix::{SignalKind, signal};
 
 use self::alerting::Alerting;
 use self::component::Component;
 use self::periodic::Periodic;
 use self::samples::Samples;
-use crate::service::Service;
 
 const UNREAD_NAMES_MAX: usize = 8;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,7 +49,43 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const GRAFANA_TIMEOUT: Duration = Duration::from_secs(15);
 const GRAFANA_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(crate) struct MonitorService {
+/// Runs the monitor until SIGTERM. `release` is this binary's release name.
+pub fn run(runner: &Runner, own: &MonitorSettings, release: &str) -> Result<()> {
+    runner.run(release, async |access| {
+        let monitor =
+            MonitorService::start(&runner.settings, own, &runner.access_file, access).await?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        Ok((monitor, async move { _ = terminate.recv().await }))
+    })
+}
+
+/// Waits until the running monitor has loaded the current `access.toml` and alert secrets.
+pub fn await_reload(runner: &Runner, own: &MonitorSettings) -> Result<()> {
+    let access = runner.read_access()?;
+    let resolved = alerting::resolve(&access, &runner.access_file)?;
+    let accepted = alerting::await_accepted(&runner.settings.data_dir, own, &resolved);
+    runner.await_reload(&access, accepted)
+}
+
+/// Sends a test alert from the running monitor. Returns the result for each receiver.
+pub fn send_test_alert(
+    runner: &Runner,
+    own: &MonitorSettings,
+    within: Duration,
+) -> Result<Vec<Delivery>> {
+    block_on(test_alert::send(runner, own, within))
+}
+
+/// Creates or removes the silences for a planned stop. The monitor must be running.
+pub fn change_silences(
+    runner: &Runner,
+    own: &MonitorSettings,
+    change: &SilenceChange,
+) -> Result<()> {
+    block_on(silences::change(runner, own, change))
+}
+
+struct MonitorService {
     settings: Settings,
     own: MonitorSettings,
     password: Password,
@@ -69,7 +107,7 @@ pub(crate) struct MonitorService {
 }
 
 impl MonitorService {
-    pub(crate) async fn start(
+    async fn start(
         settings: &Settings,
         monitor_settings: &MonitorSettings,
         access_file: &Path,
