@@ -306,7 +306,12 @@ fn run(cli: Cli) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn run_node(config: NodeConfig, path: PathBuf, verb: Option<Action>, is_check_only: bool) -> Result<ExitCode> {
+fn run_node(
+    config: NodeConfig,
+    path: PathBuf,
+    verb: Option<Action>,
+    is_check_only: bool,
+) -> Result<ExitCode> {
     match verb {
         None if is_check_only => print_line(&format!("{} is valid", path.display())),
         None => {

@@ -2,6 +2,7 @@
 //! slow, so startup fails immediately if a port is in use. Connections are refused until the node
 //! can serve them, so that clients and load balancers use another node.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use config::{Members, NodeConfig, StoreVersions};
 use journal::{Disk, Journal, Options, Owner, RealDisk};
 use monitoring::metrics::LEADER_CHANGES;
-use paxos::NodeId;
+use paxos::{Member, NodeId};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client_tls::ClientTls;
@@ -17,6 +18,7 @@ use crate::clock_sync::ClockSync;
 use crate::consensus_thread::cluster_stats::ClusterStats;
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
+use crate::data::Data;
 use crate::data_thread;
 use crate::disk::identity::{self, ClusterUuid, Process};
 use crate::disk::log_reader::LogReader;
@@ -36,11 +38,11 @@ use crate::os::{clock, crash, descriptors, sockets, threads};
 use crate::peers::{self, ConnectionSettings, PeerConnections};
 use crate::scrub::Scrubber;
 use crate::settings::{configuration, is_open, settings, store_versions};
-use crate::snapshot::history::Keeper;
+use crate::snapshot::history::{self, Keeper};
 use crate::snapshot::{self, Snapshots, backup};
 use crate::status::http::{self, latest_status::LatestStatus};
 use crate::status::metrics::Metrics;
-use crate::wire::Versions;
+use crate::wire::{PeerDisk, Versions};
 use store::commands::split_address;
 
 /// Creates the node's identity, its key and an empty journal. Run this only once per node. It can
@@ -102,15 +104,16 @@ fn journal_disk(config: &NodeConfig, owner: Owner) -> Result<Arc<dyn Disk>> {
     Ok(Arc::new(disk.context("cannot open the journal directory")?.owned_by(owner)))
 }
 
+/// The directories of the journal and of the snapshots.
+#[derive(Clone)]
+struct Disks {
+    journal: Arc<dyn Disk>,
+    snapshots: Arc<dyn Disk>,
+}
+
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let tls = ClientTls::of(&config)?;
-    descriptors::raise_limit()?;
-    crate::os::binary::find_installation(config_path, &config.data_dir);
-    // The kernel can take up to 4 ms to provide a 2 MiB huge page, which would stall the event
-    // loop. If the call fails, the node is merely slower.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-    let log_bytes_max = memory::assign_shares(&mut config.behaviour, memory::available_bytes());
-    memory::start_purging()?;
+    let log_bytes_max = prepare_process(&mut config, config_path)?;
     let diverged = lockout::ensure_may_start(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
     let owner = identity.owner();
@@ -118,149 +121,55 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let members = configuration(&initial.members);
     let journal_disk = journal_disk(&config, owner)?;
     let process = identity::next_process(&config.data_dir, owner)?;
-    let client = config.listen.client;
-    let cannot_listen = || {
-        format!(
-            "cannot listen for clients on {client} (listen.client in node.toml, client_port in the \
-             inventory)"
-        )
-    };
-    let client_port = sockets::reserve(client).with_context(cannot_listen)?;
-    let _blocked =
-        [client, config.listen.peer, config.listen.http].map(sockets::block_other_ip_version);
-    let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
-    let snapshot_disk: Arc<dyn Disk> =
-        Arc::new(RealDisk::create_in(&config.data_dir, SNAPSHOT_DIR)?.owned_by(owner));
-    if let Some(diverged) = &diverged {
-        snapshot::set_aside_after(&*snapshot_disk, diverged.confirmed)
-            .context("cannot rename the snapshots written by the release that diverged")?;
-    }
-    let metrics = Arc::new(Metrics::new(crate::VERSION, &crate::BUILD));
-    metrics.set_names(&config.cluster, &config.name);
-    // Set the counter before the first scrape, or Prometheus would count the jump from 0 as new
-    // leader changes.
+
+    let (client, peer, http) = (config.listen.client, config.listen.peer, config.listen.http);
+    let client_port = sockets::reserve(client).with_context(|| cannot_listen(client))?;
+    let _blocked = [client, peer, http].map(sockets::block_other_ip_version);
+    let peer_port = peers::reserve_port(peer, config.security.peers)?;
+    let snapshot_disk = snapshot_disk(&config, owner, diverged.as_ref())?;
+    let disks = Disks { journal: journal_disk, snapshots: snapshot_disk };
     let stored_changes = leader_changes::read(&config.data_dir, &identity.cluster.to_string());
-    metrics.exposition.counter(&LEADER_CHANGES).inc_by(stored_changes.count);
-    let latest_status = Arc::new(LatestStatus::new(Arc::clone(&metrics)));
-    let scrape_from = http::ScrapeFrom::default();
-    scrape_from.set(&config.security.scrape_from)?;
-    let listen = config.listen.http;
-    let failure = || format!("cannot serve HTTP on {listen} (listen.http in node.toml)");
-    let own = members.members.get(&identity.id);
-    let own_name = own.map(|own| split_address(&own.http_address).0.to_owned());
-    let own_names = own_name.into_iter().collect();
-    http::start(
-        listen,
-        own_names,
-        scrape_from.clone(),
-        http::HEADER_TIMEOUT,
-        Arc::clone(&latest_status),
-    )
-    .with_context(failure)?;
+    let latest_status = first_status(&config, stored_changes.count);
+    let scrape_from = start_http(&config, members.members.get(&identity.id), &latest_status)?;
     let (admin_requests, mut admin) = mpsc::channel(16);
     admin::serve(&config.data_dir, admin_requests.clone())?;
 
-    let (send, loaded) = oneshot::channel();
-    let work = {
-        let (config, journal_disk) = (config.clone(), Arc::clone(&journal_disk));
-        let (snapshots, metrics) = (Arc::clone(&snapshot_disk), Arc::clone(&metrics));
-        move || {
-            let start = load(&config, owner, process, initial, journal_disk, snapshots, &metrics);
-            // Sending fails only if the node is already stopping.
-            let _ = send.send(start);
-        }
-    };
-    // Do not load on an async runtime thread: it may stay alive afterwards, and the allocator would
-    // then hold on to the thread's freed memory.
-    threads::start("loading", work).context("cannot start the loading thread")?;
-    let start = while_loading(loaded, &mut admin, &latest_status).await;
-    let LoadedNode {
-        journal,
-        log,
-        mut engine,
-        snapshots,
-        uncovered_bytes,
-        peer_disks,
-        mut corrupt_files,
-        ..
-    } = start.context("the thread that loads the data from disk exited unexpectedly")??;
+    let metrics = &latest_status.metrics;
+    let loading = start_loading(&config, owner, process, initial, &disks, metrics)?;
+    let loaded = while_loading(loading, &mut admin, &latest_status).await;
+    let mut loaded =
+        loaded.context("the thread that loads the data from disk exited unexpectedly")??;
     if let Some(diverged) = diverged {
         diverged.remove(&config.data_dir)?;
-    } else if corrupt_files.is_empty() && engine.replica.needs_trimmed_slots() {
+    } else if loaded.corrupt_files.is_empty() && loaded.engine.replica.needs_trimmed_slots() {
         tracing::error!("found corruption at startup: a snapshot is missing");
-        corrupt_files.push(SNAPSHOT_DIR.to_owned());
+        loaded.corrupt_files.push(SNAPSHOT_DIR.to_owned());
     }
     identity::persist_start_count(&config.data_dir, owner, &process)?;
+    let peer_disks = std::mem::take(&mut loaded.peer_disks);
+    let (storage, mut engine) =
+        Storage::start(&config, loaded, &disks, metrics, log_bytes_max, members.store_version)?;
 
-    let mut scrubber =
-        Scrubber::new(&config, journal.reader(), Arc::clone(&snapshot_disk), clock::now())?;
-    let wake = Arc::new(Notify::new());
-    let syncs = Arc::clone(&metrics);
-    let observe = move |took| syncs.observe_sync(took);
-    let (log_reader, reads) = LogReader::new(log);
-    reads.start_thread(Arc::clone(&wake))?;
-    let history_hours = config.behaviour.history_hours;
-    let keeper =
-        Keeper::new((journal_disk, journal.reader()), Arc::clone(&snapshot_disk), history_hours);
-    let history = keeper.shared();
-    let log_writer = LogWriter::start(journal, Arc::clone(&wake), observe)?;
-    log_writer.state.limit_unsynced(4 * config.behaviour.window_bytes);
-    let every_bytes = config.behaviour.snapshot_every_bytes;
-    let (snapshots, tasks) =
-        Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
-    tasks.start_thread(Arc::clone(&snapshot_disk), Some(keeper), Arc::clone(&wake))?;
-    let mut snapshots = snapshots
-        .with_uncovered_bytes(uncovered_bytes)
-        .with_log_bytes_max(log_bytes_max)
-        .with_first_store_version(members.store_version);
-    scrubber.repair(corrupt_files, &mut snapshots, &engine.replica);
-    let connection_settings = ConnectionSettings {
-        listen: config.listen.peer,
-        security: config.security.peers,
-        limits: peers::ConnectionLimits::for_window(config.behaviour.window_bytes as usize),
-        voting_state: peers::VotingState::of(&engine.replica),
-        peer_disks,
-        store_version_newest: engine.replica.store_version_newest(),
-        versions: Versions::OURS,
-    };
+    let settings = connection_settings(&config, &engine, peer_disks);
     let membership = Membership::new(identity.id, engine.configuration(), members);
     let reachable = membership.reachable_nodes(engine.configuration());
     let (connections, connection_events) =
-        PeerConnections::start(peer_port, &identity, process, &reachable, connection_settings)?;
-    connections.record_stale_peers_in(snapshot_disk);
-    while_loading(connections.wait_for_witnesses(), &mut admin, &latest_status).await;
-    if let Some(reason) = connections.fence_reason() {
-        bail!(lockout::fence(&config.data_dir, &config.name, &reason));
-    }
-    last_error::remove(&config.data_dir);
-    let clock_sync = ClockSync::start(&config.data_dir, &mut engine.consensus)?;
-    if engine.data.store.next_deadline_ms().is_some() {
-        let wait = clock_sync.wait(&mut engine.consensus, &connections);
-        while_loading(wait, &mut admin, &latest_status).await;
-    }
+        PeerConnections::start(peer_port, &identity, process, &reachable, settings)?;
+    connections.record_stale_peers_in(disks.snapshots);
+    let clock_sync =
+        wait_until_safe(&config, &mut engine, &connections, &mut admin, &latest_status).await?;
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 
-    let (peer, http) = (config.listen.peer, config.listen.http);
     tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
+    let Storage { scrubber, log_writer, log_reader, snapshots, history, wake } = storage;
     let (mailboxes, control_requests) = Mailboxes::new(wake);
-    let Engine { consensus, mut data } = engine;
-    data.clients.table.use_ids_of(config.id, clock::now().wall_ms);
-    data.profile.cluster_uuid = identity.cluster.to_string();
-    data.profile.cluster_name = config.cluster.clone();
-    data.profile.node = config.id;
-    let data_setup = data_thread::Setup {
-        data,
-        behaviour: config.behaviour.clone(),
-        is_open: is_open(&config),
-        tls: tls.clone(),
-        latest_status: Arc::clone(&latest_status),
-        mailboxes: Arc::clone(&mailboxes),
-    };
-    let listener = client_port.listen(sockets::BACKLOG).and_then(|listener| listener.into_std());
-    let listener = listener.with_context(cannot_listen)?;
-    let changes_file =
-        leader_changes::start_writer(&config.data_dir, identity.cluster.to_string())?;
+    let Engine { consensus, data } = engine;
     let setup = Setup { config, identity, latest_status, scrape_from, tls, mailboxes, scrubber };
+    let data_setup = data_setup(data, &setup);
+    let listener = client_port.listen(sockets::BACKLOG).and_then(|listener| listener.into_std());
+    let listener = listener.with_context(|| cannot_listen(client))?;
+    let changes_file =
+        leader_changes::start_writer(&setup.config.data_dir, setup.identity.cluster.to_string())?;
     let mut thread = ConsensusThread::new(
         setup,
         consensus,
@@ -280,6 +189,184 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let event_loop =
         tokio::task::spawn_local(consensus_thread::run(thread, connection_events, admin));
     event_loop.await.context("the event loop failed")?
+}
+
+/// Sets the limits of this process, and divides its memory. Returns the log's share, in bytes.
+fn prepare_process(config: &mut NodeConfig, config_path: &Path) -> Result<u64> {
+    descriptors::raise_limit()?;
+    crate::os::binary::find_installation(config_path, &config.data_dir);
+    // The kernel can take up to 4 ms to provide a 2 MiB huge page, which would stall the event
+    // loop. If the call fails, the node is merely slower.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    let log_bytes_max = memory::assign_shares(&mut config.behaviour, memory::available_bytes());
+    memory::start_purging()?;
+    Ok(log_bytes_max)
+}
+
+fn cannot_listen(client: SocketAddr) -> String {
+    format!(
+        "cannot listen for clients on {client} (listen.client in node.toml, client_port in the \
+         inventory)"
+    )
+}
+
+fn snapshot_disk(
+    config: &NodeConfig,
+    owner: Owner,
+    diverged: Option<&lockout::Diverged>,
+) -> Result<Arc<dyn Disk>> {
+    let disk = RealDisk::create_in(&config.data_dir, SNAPSHOT_DIR)?.owned_by(owner);
+    if let Some(diverged) = diverged {
+        snapshot::set_aside_after(&disk, diverged.confirmed)
+            .context("cannot rename the snapshots written by the release that diverged")?;
+    }
+    Ok(Arc::new(disk))
+}
+
+fn first_status(config: &NodeConfig, leader_change_count: u64) -> Arc<LatestStatus> {
+    let metrics = Arc::new(Metrics::new(crate::VERSION, &crate::BUILD));
+    metrics.set_names(&config.cluster, &config.name);
+    // Set the counter before the first scrape, or Prometheus would count the jump from 0 as new
+    // leader changes.
+    metrics.exposition.counter(&LEADER_CHANGES).inc_by(leader_change_count);
+    Arc::new(LatestStatus::new(metrics))
+}
+
+fn start_http(
+    config: &NodeConfig,
+    own: Option<&Member>,
+    latest_status: &Arc<LatestStatus>,
+) -> Result<http::ScrapeFrom> {
+    let scrape_from = http::ScrapeFrom::default();
+    scrape_from.set(&config.security.scrape_from)?;
+    let own_name = own.map(|own| split_address(&own.http_address).0.to_owned());
+    let (listen, own_names) = (config.listen.http, own_name.into_iter().collect());
+    let latest_status = Arc::clone(latest_status);
+    http::start(listen, own_names, scrape_from.clone(), http::HEADER_TIMEOUT, latest_status)
+        .with_context(|| format!("cannot serve HTTP on {listen} (listen.http in node.toml)"))?;
+    Ok(scrape_from)
+}
+
+/// Loads the data on a new thread. An async runtime thread may stay alive afterwards, and the
+/// allocator would then hold on to the thread's freed memory.
+fn start_loading(
+    config: &NodeConfig,
+    owner: Owner,
+    process: Process,
+    initial: InitialMembers,
+    disks: &Disks,
+    metrics: &Arc<Metrics>,
+) -> Result<oneshot::Receiver<Result<LoadedNode>>> {
+    let (send, loaded) = oneshot::channel();
+    let (config, disks, metrics) = (config.clone(), disks.clone(), Arc::clone(metrics));
+    let work = move || {
+        // Sending fails only if the node is already stopping.
+        let _ = send.send(load(&config, owner, process, initial, disks, &metrics));
+    };
+    threads::start("loading", work).context("cannot start the loading thread")?;
+    Ok(loaded)
+}
+
+/// The consensus thread's handles to the threads that read and write the disk.
+struct Storage {
+    scrubber: Scrubber,
+    log_writer: LogWriter,
+    log_reader: LogReader,
+    snapshots: Snapshots,
+    history: Arc<history::Shared>,
+    /// Wakes the consensus thread.
+    wake: Arc<Notify>,
+}
+
+impl Storage {
+    /// Starts the threads, and the repair of the corrupt files that loading has found.
+    fn start(
+        config: &NodeConfig,
+        loaded: LoadedNode,
+        disks: &Disks,
+        metrics: &Arc<Metrics>,
+        log_bytes_max: u64,
+        first_store_version: u32,
+    ) -> Result<(Storage, Engine)> {
+        let LoadedNode { journal, log, engine, snapshots, uncovered_bytes, corrupt_files, .. } =
+            loaded;
+        let (behaviour, snapshot_disk) = (&config.behaviour, || Arc::clone(&disks.snapshots));
+        let mut scrubber = Scrubber::new(config, journal.reader(), snapshot_disk(), clock::now())?;
+        let wake = Arc::new(Notify::new());
+        let syncs = Arc::clone(metrics);
+        let observe = move |took| syncs.observe_sync(took);
+        let (log_reader, reads) = LogReader::new(log);
+        reads.start_thread(Arc::clone(&wake))?;
+        let journal_files = (Arc::clone(&disks.journal), journal.reader());
+        let keeper = Keeper::new(journal_files, snapshot_disk(), behaviour.history_hours);
+        let history = keeper.shared();
+        let log_writer = LogWriter::start(journal, Arc::clone(&wake), observe)?;
+        log_writer.state.limit_unsynced(4 * behaviour.window_bytes);
+        let every_bytes = behaviour.snapshot_every_bytes;
+        let (snapshots, tasks) =
+            Snapshots::new(snapshot_disk(), every_bytes, snapshots, Arc::clone(metrics));
+        tasks.start_thread(snapshot_disk(), Some(keeper), Arc::clone(&wake))?;
+        let mut snapshots = snapshots
+            .with_uncovered_bytes(uncovered_bytes)
+            .with_log_bytes_max(log_bytes_max)
+            .with_first_store_version(first_store_version);
+        scrubber.repair(corrupt_files, &mut snapshots, &engine.replica);
+        Ok((Storage { scrubber, log_writer, log_reader, snapshots, history, wake }, engine))
+    }
+}
+
+fn connection_settings(
+    config: &NodeConfig,
+    engine: &Engine,
+    peer_disks: Vec<PeerDisk>,
+) -> ConnectionSettings {
+    ConnectionSettings {
+        listen: config.listen.peer,
+        security: config.security.peers,
+        limits: peers::ConnectionLimits::for_window(config.behaviour.window_bytes as usize),
+        voting_state: peers::VotingState::of(&engine.replica),
+        peer_disks,
+        store_version_newest: engine.replica.store_version_newest(),
+        versions: Versions::OURS,
+    }
+}
+
+/// Waits until the peers have checked that this node's disk is not stale. If keys can expire, also
+/// waits for the host's clock.
+async fn wait_until_safe(
+    config: &NodeConfig,
+    engine: &mut Engine,
+    connections: &PeerConnections,
+    admin: &mut mpsc::Receiver<admin::AdminRequest>,
+    latest_status: &LatestStatus,
+) -> Result<ClockSync> {
+    while_loading(connections.wait_for_witnesses(), admin, latest_status).await;
+    if let Some(reason) = connections.fence_reason() {
+        bail!(lockout::fence(&config.data_dir, &config.name, &reason));
+    }
+    last_error::remove(&config.data_dir);
+    let clock_sync = ClockSync::start(&config.data_dir, &mut engine.consensus)?;
+    if engine.data.store.next_deadline_ms().is_some() {
+        let wait = clock_sync.wait(&mut engine.consensus, connections);
+        while_loading(wait, admin, latest_status).await;
+    }
+    Ok(clock_sync)
+}
+
+fn data_setup(mut data: Data, setup: &Setup) -> data_thread::Setup {
+    let Setup { config, identity, .. } = setup;
+    data.clients.table.use_ids_of(config.id, clock::now().wall_ms);
+    data.profile.cluster_uuid = identity.cluster.to_string();
+    data.profile.cluster_name = config.cluster.clone();
+    data.profile.node = config.id;
+    data_thread::Setup {
+        data,
+        behaviour: config.behaviour.clone(),
+        is_open: is_open(config),
+        tls: setup.tls.clone(),
+        latest_status: Arc::clone(&setup.latest_status),
+        mailboxes: Arc::clone(&setup.mailboxes),
+    }
 }
 
 /// Waits for `work`, telling admin clients to try again in the meantime.
@@ -384,8 +471,7 @@ fn load(
     owner: Owner,
     process: Process,
     InitialMembers { members, copy_error }: InitialMembers,
-    journal: Arc<dyn Disk>,
-    snapshots: Arc<dyn Disk>,
+    Disks { journal, snapshots }: Disks,
     metrics: &Metrics,
 ) -> Result<LoadedNode> {
     let started = std::time::Instant::now();

@@ -14,10 +14,46 @@ use crate::exchange::State;
 use crate::peers::StaleDisk;
 
 impl ConsensusThread {
+    /// Builds the status in layers: each function fills in the fields of one topic, and takes the
+    /// others from `rest`. The HTTP thread fills in the remaining ones when it serves the status.
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
         let isolation = self.check_isolation(now);
-        // Report a leader only if this node is connected to it. A follower that receives from the
-        // leader but cannot send to it neither votes nor serves clients.
+        let leader = self.observe_leader(now);
+        let store_bytes = self.consensus.report.store.memory_bytes as u64;
+        let rejected_write_ago_ms = self.tracker.rejected_writes.observe(
+            now.mono_us,
+            self.metrics.rejections(Limit::Data).get(),
+            store_bytes,
+            self.consensus.lowest_bytes_max(),
+        );
+        let replica = &self.consensus.replica;
+        self.tracker.observe_slots(
+            now,
+            replica.first_unchosen().0 - 1,
+            replica.pending_count() > 0,
+        );
+
+        let state_hash =
+            |(slot, hash): State| StateHash { slot: slot.0, hash: format!("{hash:032x}") };
+        let service = &self.consensus.to_data.consensus_status.service;
+        let status = NodeStatus {
+            isolation,
+            cannot_serve: service.not_ready_reason().map(str::to_lowercase),
+            store_bytes,
+            rejected_write_ago_ms,
+            users: self.user_count(),
+            store_limit_bytes: self.consensus.own_bytes_max().unwrap_or(0),
+            state_hashes: self.consensus.divergence.own().map(state_hash).collect(),
+            ..NodeStatus::default()
+        };
+        let status = self.with_replication(now, leader, status);
+        let status = self.with_storage(now, status);
+        self.with_process(now, status)
+    }
+
+    /// Returns the leader, if this node is connected to it. A follower that receives from the
+    /// leader but cannot send to it neither votes nor serves clients.
+    fn observe_leader(&mut self, now: Now) -> Option<u32> {
         let is_reached =
             |id: &NodeId| *id == self.setup.identity.id || self.connections.is_connected(*id);
         let leader = self.consensus.replica.working_leader(now).filter(is_reached).map(|id| id.0);
@@ -27,41 +63,17 @@ impl ConsensusThread {
         if previous != self.tracker.last_leader {
             self.log_new_leader(previous);
         }
-        let store_bytes = self.consensus.report.store.memory_bytes as u64;
-        let rejected_write_ago_ms = self.tracker.rejected_writes.observe(
-            now.mono_us,
-            self.metrics.rejections(Limit::Data).get(),
-            store_bytes,
-            self.consensus.lowest_bytes_max(),
-        );
+        leader
+    }
+
+    fn with_replication(&self, now: Now, leader: Option<u32>, rest: NodeStatus) -> NodeStatus {
         let replica = &self.consensus.replica;
-        let (first_unchosen, proposals_pending) =
-            (replica.first_unchosen().0, replica.pending_count());
+        let first_unchosen = replica.first_unchosen().0;
         let chosen_slot = first_unchosen - 1;
-        self.tracker.observe_slots(now, chosen_slot, proposals_pending > 0);
         let peers = self.peer_statuses(now, chosen_slot);
         let highest_acked_slot = peers.iter().map(|peer| peer.acked_slot).max().unwrap_or(0);
-        let has_lost_data =
-            disk::is_lost(&self.setup.config.data_dir) || !self.setup.scrubber.has_journal_dir();
-        let can_accept_reason = self.cannot_accept_reason(now, has_lost_data);
         let ballot = replica.leading().unwrap_or_else(|| replica.promised());
-        let Setup { config, identity, .. } = &self.setup;
-        let disk = rustix::fs::statvfs(self.setup.scrubber.data_dir());
-        let disk_bytes = |blocks: fn(&StatVfs) -> u64| {
-            disk.as_ref().map_or(0, |disk| blocks(disk) * disk.f_frsize)
-        };
-        let state_hash =
-            |(slot, hash): State| StateHash { slot: slot.0, hash: format!("{hash:032x}") };
         NodeStatus {
-            schema_version: status::SCHEMA_VERSION,
-            cluster: config.cluster.clone(),
-            cluster_uuid: identity.cluster.to_string(),
-            name: config.name.clone(),
-            id: identity.id.0,
-            version: crate::VERSION.to_owned(),
-            git_sha: crate::GIT_SHA.to_owned(),
-            build: crate::BUILD.clone(),
-            arch: std::env::consts::ARCH.to_owned(),
             role: self.role(),
             leader,
             leader_contact_ms: leader.map(|_| replica.leader_silence_us(now) / 1_000),
@@ -78,62 +90,77 @@ impl ConsensusThread {
             applied_slot: self.consensus.first_unapplied().0 - 1,
             highest_known_slot: highest_acked_slot.max(chosen_slot),
             first_kept_slot: replica.first_available().0,
-            snapshot_slot: self.snapshots.newest_below().0 - 1,
             log_holes: replica.hole_count(),
-            proposals_pending,
+            proposals_pending: replica.pending_count(),
             stalled_ms: self.tracker.stalled_ms(now),
             lease_remaining_us: replica.lease_remaining_us(now),
             largest_lag_slots: leader.and_then(|id| self.largest_lag_slots(NodeId(id), &peers)),
             writers_slowed: status::writers_slowed(&peers),
             peers,
-            cannot_serve: self
-                .consensus
-                .to_data
-                .consensus_status
-                .service
-                .not_ready_reason()
-                .map(str::to_lowercase),
             is_ready_to_serve: replica.is_ready_to_serve(),
+            is_read_only: replica.leading().is_some() && replica.is_low_on_space(now),
+            rejected: self.rejected_peers(),
+            quorum_rtt_us: replica.quorum_round_trip_us(),
+            resignation: self.tracker.resignation.filter(|_| replica.has_resigned(now)),
+            store_version_newest: replica.store_version_newest(),
+            ..rest
+        }
+    }
+
+    fn with_storage(&self, now: Now, rest: NodeStatus) -> NodeStatus {
+        let has_lost_data =
+            disk::is_lost(&self.setup.config.data_dir) || !self.setup.scrubber.has_journal_dir();
+        let can_accept_reason = self.cannot_accept_reason(now, has_lost_data);
+        let disk = rustix::fs::statvfs(self.setup.scrubber.data_dir());
+        let disk_bytes = |blocks: fn(&StatVfs) -> u64| {
+            disk.as_ref().map_or(0, |disk| blocks(disk) * disk.f_frsize)
+        };
+        NodeStatus {
+            snapshot_slot: self.snapshots.newest_below().0 - 1,
             can_accept: can_accept_reason.is_none(),
             can_accept_reason,
             disk_is_full: self.log_writer.state.is_full() && !has_lost_data,
             journal_is_blocked: self.log_writer.state.is_blocked(),
-            is_read_only: replica.leading().is_some() && replica.is_low_on_space(now),
             scrub: self.setup.scrubber.status(now),
             last_copy_file: self.snapshots.last_copy_file().map(|path| path.display().to_string()),
             install_blocker: self.snapshots.install_blocker(),
             has_lost_data,
-            isolation,
-            rejected: self.rejected_peers(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),
             history: self.history.reach(),
             disk_free_bytes: disk_bytes(|disk| disk.f_bavail),
             disk_total_bytes: disk_bytes(|disk| disk.f_blocks),
             disk_free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),
             disk_total_inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
-            store_bytes,
-            rejected_write_ago_ms,
-            users: self.user_count(),
-            store_limit_bytes: self.consensus.own_bytes_max().unwrap_or(0),
             sync_p99_us: self.metrics.recent_syncs.p99_us(std::time::Instant::now()),
-            state_hashes: self.consensus.divergence.own().map(state_hash).collect(),
+            store_version_on_disk: self.snapshots.store_version_on_disk(&self.consensus),
+            ..rest
+        }
+    }
+
+    fn with_process(&self, now: Now, rest: NodeStatus) -> NodeStatus {
+        let Setup { config, identity, .. } = &self.setup;
+        NodeStatus {
+            schema_version: status::SCHEMA_VERSION,
+            cluster: config.cluster.clone(),
+            cluster_uuid: identity.cluster.to_string(),
+            name: config.name.clone(),
+            id: identity.id.0,
+            version: crate::VERSION.to_owned(),
+            git_sha: crate::GIT_SHA.to_owned(),
+            build: crate::BUILD.clone(),
+            arch: std::env::consts::ARCH.to_owned(),
             uptime_ms: self.setup.latest_status.started.elapsed().as_millis() as u64,
             starts: self.connections.starts(),
             restarts_ago_ms: self.restarts.ago_ms(now.wall_ms),
             loop_load: self.tracker.load_meter.load(),
-            quorum_rtt_us: replica.quorum_round_trip_us(),
-            resignation: self.tracker.resignation.filter(|_| replica.has_resigned(now)),
             insecure: self.insecure_settings(),
             certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),
-            store_version_newest: replica.store_version_newest(),
-            store_version_on_disk: self.snapshots.store_version_on_disk(&self.consensus),
             file_differs: self.lease_setting_mismatches(),
             listens_elsewhere: self.listen_address_mismatches(),
             time_ms: now.wall_ms,
             awaits_clock_synchronization: self.consensus.awaits_clock_synchronization(),
-            // The HTTP thread fills in the remaining fields when it serves the status.
-            ..NodeStatus::default()
+            ..rest
         }
     }
 

@@ -1,19 +1,21 @@
 //! Sends a request along its [`Route`], or holds it (queues it until it can run). New requests and
 //! retries take the same path.
 
+use rand::rngs::SmallRng;
 use rules::rule;
 use store::apply::SessionAction;
-use store::resp::Reply;
+use store::resp::{CommandBuf, Reply};
 
 use super::Data;
-use super::batching::{RequestKind, argument_steps};
+use super::batching::{Batches, RequestKind, argument_steps};
 use super::chunk_plan::ChunkPlan;
 use super::clients::{
-    Call, Client, ClientId, ClientRequest, Exec, HeldRequest, REQUEST_BYTES, RequestId, Stage,
-    request_bytes,
+    Call, Client, ClientId, ClientRequest, Clients, Exec, HeldRequest, REQUEST_BYTES, RequestId,
+    Stage, request_bytes,
 };
 use super::hold::Hold;
 use super::route::{Route, Routed};
+use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
 impl Data {
@@ -116,56 +118,17 @@ impl Data {
         let bytes_max = self.command_bytes_max();
         let is_write = matches!(route, Route::Write { .. } | Route::Blocks(_) | Route::Exec { .. });
         let Data { clients, batches, random, .. } = self;
+        let joining = Joining { clients, batches, random, id, mode };
         match route {
-            Route::Write { call, chunk: ChunkPlan { head, further }, may_grow } => {
-                let parts = [head.as_command().encoded(), call.command.encoded()];
-                let any_may_grow = may_grow || further.may_grow;
-                batches.add_write(&clients.table, random, id, mode, &parts, any_may_grow)?;
-                clients.set_stage(id, Stage::InBatch, further.reply_bytes);
-                let kind = match further.may_grow && !may_grow {
-                    true => RequestKind::MixedChunk(call.into_owned()),
-                    false => RequestKind::Write,
-                };
-                batches.add_request(id, kind, argument_steps(call.command.len(), call.len_bytes()));
-                batches.add_further_commands(further.count, further.steps);
-            }
-            Route::Blocks(ChunkPlan { head, further }) => {
-                batches.add_command(mode, &[head.as_command().encoded()], further.may_grow);
-                clients.set_stage(id, Stage::InBatch, further.reply_bytes);
-                batches.add_request(id, RequestKind::Blocks, 0);
-                batches.add_further_commands(further.count, further.steps);
-            }
+            Route::Write { call, chunk, may_grow } => joining.write(call, chunk, may_grow)?,
+            Route::Blocks(chunk) => joining.blocks(chunk),
             Route::DeclineChunk => clients.decline_chunk(id),
-            Route::Session(action) => {
-                batches.add_command(mode, &[action.command().as_command().encoded()], false);
-                clients.set_stage(id, Stage::InBatch, 0);
-                batches.add_request(id, RequestKind::Write, 1);
-            }
+            Route::Session(action) => joining.session(action),
             Route::Exec { exec, chunk, head, may_grow } => {
-                let parts = [
-                    chunk.head.as_command().encoded(),
-                    head.as_command().encoded(),
-                    &exec.queue.data,
-                ];
-                exec.begins_mixed_chunk =
-                    rule!(RejectedTransactionRetriesAlone, chunk.further.may_grow && !may_grow);
-                let may_grow = may_grow || chunk.further.may_grow;
-                batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
-                clients.reserve_reply_memory(id, chunk.further.reply_bytes);
-                // `bytes` includes the precomputed replies to queued commands such as `ECHO`,
-                // because they stay in memory with the batch.
-                let steps = argument_steps(exec.queue.word_count, exec.queue.bytes);
-                if !exec.begins_mixed_chunk {
-                    exec.queue.data = Vec::new();
-                }
-                let kind = RequestKind::Exec(std::mem::take(exec));
-                batches.add_request(id, kind, steps);
-                batches.add_further_commands(chunk.further.count, chunk.further.steps);
+                joining.exec(exec, chunk, head, may_grow)?
             }
             Route::ReadInBatch { call, steps, reply_bytes } => {
-                clients.reserve_reply_memory(id, reply_bytes);
-                let steps = steps.max(argument_steps(call.command.len(), call.len_bytes()));
-                batches.add_request(id, RequestKind::Read(call.into_owned()), steps);
+                joining.read(call, steps, reply_bytes)
             }
             Route::Read(call) => {
                 clients.set_stage(id, Stage::Read, 0);
@@ -183,12 +146,7 @@ impl Data {
             Route::Resume(resume) => self.pubsub.request_resume(clients, batches, id, resume),
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),
             Route::LocalExec(exec) => {
-                let reply = match exec.has_failed_watch() {
-                    true => Reply::NullArray,
-                    false => {
-                        Reply::Array(exec.queue.precomputed.drain(..).map(|it| it.reply).collect())
-                    }
-                };
+                let reply = local_reply(exec);
                 clients.count_transaction_without_log(id.client_id);
                 clients.complete(id, &reply);
             }
@@ -216,5 +174,85 @@ impl Data {
             self.blocking.expect_pushes(&self.store, id.client_id, write);
         }
         Ok(())
+    }
+}
+
+/// Returns the reply to a transaction that needs no log entry.
+fn local_reply(exec: &mut Exec) -> Reply {
+    match exec.has_failed_watch() {
+        true => Reply::NullArray,
+        false => Reply::Array(exec.queue.precomputed.drain(..).map(|it| it.reply).collect()),
+    }
+}
+
+/// A request that joins the open batch. There is one method for each such [`Route`].
+struct Joining<'a> {
+    clients: &'a mut Clients,
+    batches: &'a mut Batches,
+    random: &'a mut SmallRng,
+    id: RequestId,
+    mode: Mode,
+}
+
+impl Joining<'_> {
+    fn write(self, call: Call<'_>, chunk: ChunkPlan, may_grow: bool) -> Result<(), Hold> {
+        let Joining { clients, batches, random, id, mode } = self;
+        let ChunkPlan { head, further } = chunk;
+        let parts = [head.as_command().encoded(), call.command.encoded()];
+        let any_may_grow = may_grow || further.may_grow;
+        batches.add_write(&clients.table, random, id, mode, &parts, any_may_grow)?;
+        clients.set_stage(id, Stage::InBatch, further.reply_bytes);
+        let kind = match further.may_grow && !may_grow {
+            true => RequestKind::MixedChunk(call.into_owned()),
+            false => RequestKind::Write,
+        };
+        batches.add_request(id, kind, argument_steps(call.command.len(), call.len_bytes()));
+        batches.add_further_commands(further.count, further.steps);
+        Ok(())
+    }
+
+    fn blocks(self, ChunkPlan { head, further }: ChunkPlan) {
+        self.batches.add_command(self.mode, &[head.as_command().encoded()], further.may_grow);
+        self.clients.set_stage(self.id, Stage::InBatch, further.reply_bytes);
+        self.batches.add_request(self.id, RequestKind::Blocks, 0);
+        self.batches.add_further_commands(further.count, further.steps);
+    }
+
+    fn session(self, action: SessionAction) {
+        self.batches.add_command(self.mode, &[action.command().as_command().encoded()], false);
+        self.clients.set_stage(self.id, Stage::InBatch, 0);
+        self.batches.add_request(self.id, RequestKind::Write, 1);
+    }
+
+    fn exec(
+        self,
+        exec: &mut Box<Exec>,
+        chunk: ChunkPlan,
+        head: CommandBuf,
+        may_grow: bool,
+    ) -> Result<(), Hold> {
+        let Joining { clients, batches, random, id, mode } = self;
+        let parts =
+            [chunk.head.as_command().encoded(), head.as_command().encoded(), &exec.queue.data];
+        exec.begins_mixed_chunk =
+            rule!(RejectedTransactionRetriesAlone, chunk.further.may_grow && !may_grow);
+        let may_grow = may_grow || chunk.further.may_grow;
+        batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
+        clients.reserve_reply_memory(id, chunk.further.reply_bytes);
+        // `bytes` includes the precomputed replies to queued commands such as `ECHO`, because they
+        // stay in memory with the batch.
+        let steps = argument_steps(exec.queue.word_count, exec.queue.bytes);
+        if !exec.begins_mixed_chunk {
+            exec.queue.data = Vec::new();
+        }
+        batches.add_request(id, RequestKind::Exec(std::mem::take(exec)), steps);
+        batches.add_further_commands(chunk.further.count, chunk.further.steps);
+        Ok(())
+    }
+
+    fn read(self, call: Call<'_>, steps: usize, reply_bytes: usize) {
+        self.clients.reserve_reply_memory(self.id, reply_bytes);
+        let steps = steps.max(argument_steps(call.command.len(), call.len_bytes()));
+        self.batches.add_request(self.id, RequestKind::Read(call.into_owned()), steps);
     }
 }
