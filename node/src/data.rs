@@ -18,7 +18,7 @@
 //! - Subscribers receive the Pub/Sub messages published by each log entry (`pubsub.rs`).
 //! - Clients that cache replies are notified when their keys change (`tracking.rs`).
 //! - A gateway's write and the commands that follow it form one numbered log command, a *chunk*
-//!   (`chunk_plan.rs`).
+//!   (`route/chunk_plan.rs`).
 //! - A chunk that changes nothing can be answered like a read (`trials.rs`).
 //! - Long reads and dry runs of long writes run on copies of the store (`tasks.rs`).
 //! - Operators change users through the log (`users.rs`).
@@ -29,13 +29,11 @@
 //! direction only. The other files are components that own their state and do not depend on
 //! [`Data`].
 
-mod admission;
 mod apply;
 mod background;
 mod batching;
 mod blocking;
 mod changes;
-mod chunk_plan;
 pub mod clients;
 mod confirmed_reads;
 mod dispatch;
@@ -187,8 +185,7 @@ pub struct Data {
     random: SmallRng,
     /// Reusable buffer for the store's replies, so that short replies need no allocation.
     reply: ReplyWriter,
-    /// Like `reply`, for the trial execution with which `admission.rs` estimates a read's cost.
-    /// Only the reply's length is used.
+    /// Like `reply`, for [`route::Router::estimate_reply`].
     estimate_reply: RefCell<ReplyWriter>,
 }
 

@@ -8,17 +8,36 @@ use store::resp::{CommandBuf, Reply};
 
 use super::Data;
 use super::batching::{Batches, RequestKind, argument_steps};
-use super::chunk_plan::ChunkPlan;
 use super::clients::{
     Call, Client, ClientId, ClientRequest, Clients, Exec, HeldRequest, REQUEST_BYTES, RequestId,
     Stage, request_bytes,
 };
 use super::hold::Hold;
-use super::route::{Route, Routed};
+use super::route::{ChunkPlan, Route, Routed, Router};
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
 impl Data {
+    /// Returns the lowest `command_bytes_max` among the members, because every member executes
+    /// every write.
+    pub fn command_bytes_max(&self) -> usize {
+        self.consensus_status.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
+    }
+
+    pub(super) fn router(&self) -> Router<'_> {
+        Router {
+            store: &self.store,
+            users: &self.users,
+            clients: &self.clients,
+            batches: &self.batches,
+            blocking: &self.blocking,
+            consensus_status: &self.consensus_status,
+            command_bytes_max: self.command_bytes_max(),
+            redirects: self.behaviour.redirect,
+            estimate_reply: &self.estimate_reply,
+        }
+    }
+
     /// Adds a request for a command that reads, writes or watches keys.
     pub(super) fn submit_command(&mut self, client_id: ClientId, call: Call<'_>) {
         let op = if call.spec.is_write() { Op::Write } else { Op::Read };
@@ -57,9 +76,9 @@ impl Data {
 
     /// Like [`Data::begin`], but copies the command only if it has to be queued.
     pub(super) fn begin_command(&mut self, id: RequestId, call: Call<'_>) {
-        let dispatched = self.dispatch(id, |data, client| {
+        let dispatched = self.dispatch(id, |router, client| {
             client.check_order(id.sequence)?;
-            data.route_command(id, client, call)
+            router.route_command(id, client, call)
         });
         if let Err(reason) = dispatched {
             self.counts.held[reason as usize] += 1;
@@ -81,7 +100,7 @@ impl Data {
     pub(super) fn try_dispatch(&mut self, held: &mut HeldRequest) -> Result<(), Hold> {
         self.collect_watches(held);
         let (id, request) = (held.id, &mut held.request);
-        self.dispatch(id, move |data, client| data.route(id, client, request)).inspect_err(
+        self.dispatch(id, move |router, client| router.route(id, client, request)).inspect_err(
             |&reason| {
                 if held.counted_reason.replace(reason) != Some(reason) {
                     self.counts.held[reason as usize] += 1;
@@ -105,7 +124,7 @@ impl Data {
     fn dispatch<'a>(
         &mut self,
         id: RequestId,
-        find_route: impl FnOnce(&Data, &Client) -> Routed<'a>,
+        find_route: impl FnOnce(&Router<'_>, &Client) -> Routed<'a>,
     ) -> Result<(), Hold> {
         // The connection may be closing because the outcome of an earlier request is unknown. Drop
         // this request, because it must not overtake the earlier one.
@@ -113,7 +132,7 @@ impl Data {
         else {
             return Ok(());
         };
-        let route = find_route(self, client)?;
+        let route = find_route(&self.router(), client)?;
         let mode = client.mode(id.sequence);
         let bytes_max = self.command_bytes_max();
         let is_write = matches!(route, Route::Write { .. } | Route::Blocks(_) | Route::Exec { .. });

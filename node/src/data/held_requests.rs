@@ -50,7 +50,7 @@ impl Data {
         if now.mono_us < arrived_us + hold_us {
             return None;
         }
-        let reason = match self.route(held.id, client, &mut held.request) {
+        let reason = match self.router().route(held.id, client, &mut held.request) {
             Err(reason) => reason,
             // The read is routable, so it is still waiting either because the leader did not
             // confirm it in time, or because the batch was full and it was not retried.

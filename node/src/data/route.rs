@@ -4,22 +4,32 @@
 //! A held request is routed again in every iteration and may have a million arguments, so the
 //! checks that need only its size come first.
 
+mod admission;
+mod chunk_plan;
+
+use std::cell::RefCell;
+
 use rules::rule;
-use store::Limit;
 use store::apply::SessionAction;
 use store::commands::{self, SubscriptionChange, Transaction};
-use store::resp::{CommandBuf, Reply, longer_than, total_bytes_max};
+use store::resp::{CommandBuf, Reply, ReplyWriter, longer_than, total_bytes_max};
+use store::{Limit, Store, Users};
 
-use super::Data;
-use super::batching::LARGE_BYTES;
-use super::blocking::Attempt;
-use super::chunk_plan::{ChunkPlan, FirstCommand};
-use super::clients::{Call, Client, ClientRequest, Exec, Growth, RequestId, Resume};
+pub(super) use self::chunk_plan::ChunkPlan;
+use self::chunk_plan::FirstCommand;
+use super::batching::{Batches, LARGE_BYTES};
+use super::blocking::{Attempt, Blocking};
+use super::clients::{Call, Client, ClientRequest, Clients, Exec, Growth, RequestId, Resume};
 use super::hold::Hold;
 use super::pubsub::change_of;
+use crate::exchange::ConsensusStatus;
+
+/// It takes this many chunks in a row without any effect to start a trial (`trials.rs`). One that
+/// fails delays its write by a round trip, and copies the string that it changes.
+const IDLE_CHUNKS_MIN: u8 = 16;
 
 pub(super) enum Route<'a> {
-    /// The write joins the open batch. For `may_grow`, see [`Data::admit`].
+    /// The write joins the open batch. For `may_grow`, see [`Router::admit`].
     Write {
         call: Call<'a>,
         chunk: ChunkPlan,
@@ -75,7 +85,22 @@ fn hold_if(condition: bool, reason: Hold) -> Result<(), Hold> {
     if condition { Err(reason) } else { Ok(()) }
 }
 
-impl Data {
+/// A read-only view of all the state on which a route depends.
+pub(super) struct Router<'d> {
+    pub(super) store: &'d Store,
+    pub(super) users: &'d Users,
+    pub(super) clients: &'d Clients,
+    pub(super) batches: &'d Batches,
+    pub(super) blocking: &'d Blocking,
+    pub(super) consensus_status: &'d ConsensusStatus,
+    pub(super) command_bytes_max: usize,
+    /// The `redirect` setting.
+    pub(super) redirects: bool,
+    /// A buffer for [`Router::estimate_read`]. Only the reply's length is used.
+    pub(super) estimate_reply: &'d RefCell<ReplyWriter>,
+}
+
+impl Router<'_> {
     /// Routes a new request, or a held (waiting) one that the caller has removed from its queue.
     pub(super) fn route<'a>(
         &self,
@@ -148,6 +173,15 @@ impl Data {
         }
     }
 
+    /// Whether a write that could join the open batch should get a trial instead.
+    fn deserves_trial(&self, id: RequestId, client: &Client) -> bool {
+        client.idle_chunk_count >= IDLE_CHUNKS_MIN
+            && client.chunk_of(id.sequence).is_some_and(|chunk| self.store.accepts_chunk(chunk.id))
+            && client.is_first(id.sequence)
+            && !client.has_one_shot_mode(id.sequence)
+            && !self.blocking.has_pops_woken_by(id.client_id)
+    }
+
     /// Checks whether a write or a transaction of this size can join the open batch.
     fn check_write(&self, id: RequestId, client: &Client, bytes: usize) -> Result<(), Hold> {
         hold_if(client.is_reading(), Hold::EarlierRead)?;
@@ -165,7 +199,7 @@ impl Data {
     }
 
     fn check_batch(&self, id: RequestId, bytes: usize) -> Result<(), Hold> {
-        let (batches, serves) = (&self.batches, self.consensus_status.service.serves());
+        let (batches, serves) = (self.batches, self.consensus_status.service.serves());
         hold_if(batches.must_hold_large_write(bytes), Hold::LargeWrites)?;
         if batches.is_long(bytes) {
             let is_behind_other =
@@ -225,7 +259,7 @@ impl Data {
 
     fn route_blocking<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
         self.check_exclusive(id, client, call.len_bytes())?;
-        match self.blocking.next_attempt(&self.store, id, call, self.clients.table.now_us) {
+        match self.blocking.next_attempt(self.store, id, call, self.clients.table.now_us) {
             Attempt::Execute => Ok(self.route_write(id, client, call)),
             Attempt::CheckKeys => Ok(Route::Read(Some(call))),
             Attempt::Sleep => Ok(Route::Sleep),
@@ -255,7 +289,7 @@ impl Data {
         let parts = [head.as_command().encoded(), &exec.queue.data];
         // The queued commands and the watched keys each have a size limit, but together they form
         // one command in the log (PITFALLS 66).
-        let bytes_max = self.command_bytes_max();
+        let bytes_max = self.command_bytes_max;
         if parts[0].len() + parts[1].len() > total_bytes_max(bytes_max) {
             let longer = longer_than(bytes_max);
             let reason = format!("the transaction, together with its watched keys, is {longer}");
@@ -279,9 +313,7 @@ impl Data {
     /// Whether this node redirects the client to the leader, as configured by the `redirect`
     /// setting.
     fn should_redirect(&self, client: &Client) -> bool {
-        self.behaviour.redirect
-            && !self.consensus_status.service.leads()
-            && !client.connection.is_upstream()
+        self.redirects && !self.consensus_status.service.leads() && !client.connection.is_upstream()
     }
 
     fn route_to_leader<'a>(&self, hash_slot: impl FnOnce() -> u16, is_watch: bool) -> Routed<'a> {

@@ -21,10 +21,6 @@ use super::clients::{Call, Client, ClientRequest, OwnedCommand, RequestId};
 use super::reads::WaitingRead;
 use crate::status::metrics::Op;
 
-/// It takes this many chunks in a row without any effect to start a trial. One that fails delays its
-/// write by a round trip, and copies the string that it changes.
-const IDLE_CHUNKS_MIN: u8 = 16;
-
 /// A copy of the store, and the work that a chunk has done on it.
 struct Trial {
     copy: Store,
@@ -43,15 +39,6 @@ pub(super) fn is_trial(read: &WaitingRead, client: &Client) -> bool {
 }
 
 impl Data {
-    /// Whether a write that could join the open batch should get a trial instead.
-    pub(super) fn deserves_trial(&self, id: RequestId, client: &Client) -> bool {
-        client.idle_chunk_count >= IDLE_CHUNKS_MIN
-            && client.chunk_of(id.sequence).is_some_and(|chunk| self.store.accepts_chunk(chunk.id))
-            && client.is_first(id.sequence)
-            && !client.has_one_shot_mode(id.sequence)
-            && !self.blocking.has_pops_woken_by(id.client_id)
-    }
-
     /// Runs a confirmed trial, and returns its cost in steps.
     pub(super) fn run_trial(&mut self, read: &WaitingRead, reading: Reading) -> usize {
         let (id, first) = (read.id, read.command().map(OwnedCommand::call));
@@ -60,7 +47,7 @@ impl Data {
         let mode = client.mode(id.sequence);
         let offered = client.chunk_of(id.sequence).map_or(&[][..], |chunk| &chunk.further);
         let first_bytes = first.map_or(0, |call| call.len_bytes());
-        let (further, _) = self.choose_blocks(client, mode, offered, first_bytes);
+        let (further, _) = self.router().choose_blocks(client, mode, offered, first_bytes);
         let further = Command::decode(&further).words().map(Command::decode);
         let mut commands = first.map(|call| call.command).into_iter().chain(further);
 

@@ -271,6 +271,10 @@ fn data_side_files_have_no_call_cycles() {
     for source in select(&node, "crate::data", &parts) {
         forbid(source, "Data");
     }
+    // This module names enum variants such as `Limit::Data`, so only the full path is forbidden.
+    for source in select(&node, "crate::data", &["route"]) {
+        forbid(source, "crate::data::Data");
+    }
 }
 
 fn methods_of_data(source: &Source) -> Vec<String> {

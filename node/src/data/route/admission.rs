@@ -6,15 +6,15 @@ use store::activity::CallLog;
 use store::resp::Command;
 use store::{Limit, Reading, Sender};
 
-use super::Data;
-use super::clients::{Growth, LONG_REPLY_BYTES};
+use super::Router;
+use crate::data::clients::{Growth, LONG_REPLY_BYTES};
 use crate::log::batch::{BATCH_BYTES_MAX, Mode};
 
 /// A read that takes more steps (units of work) than this does not join a batch. It waits until its
 /// connection's earlier writes are applied.
 const BATCHED_READ_STEPS_MAX: usize = 1_024;
 
-impl Data {
+impl Router<'_> {
     /// Decides whether to admit the write whose encoding is split across `parts`. `Ok(true)` means
     /// that the write may grow the data set, so the leader must still reject it if disks become
     /// full. `Err` names the limit that the write exceeds.
@@ -59,11 +59,5 @@ impl Data {
         let is_reached = |max: u64| self.store.memory_bytes() as u64 >= max;
         self.consensus_status.own_bytes_max.is_some_and(is_reached)
             || self.consensus_status.others_bytes_max.is_some_and(is_reached)
-    }
-
-    /// Returns the lowest `command_bytes_max` among the members, because every member executes
-    /// every write.
-    pub fn command_bytes_max(&self) -> usize {
-        self.consensus_status.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
     }
 }

@@ -10,29 +10,29 @@ use store::apply::{ChunkHead, ChunkKind};
 use store::commands::{Block, BlockReader, BlockingCall};
 use store::resp::{Command, CommandBuf, put_word};
 
-use super::Data;
-use super::batching::{STEPS_MAX, argument_steps};
-use super::clients::{Client, Growth, Queue, RequestId};
+use super::Router;
+use crate::data::batching::{STEPS_MAX, argument_steps};
+use crate::data::clients::{Client, Growth, Queue, RequestId};
 use crate::log::batch::Mode;
 
 /// The header and the further commands that are logged along with a chunk's first command. For a
 /// direct client's write, `further` is empty.
 #[derive(Default)]
-pub(super) struct ChunkPlan {
+pub(in crate::data) struct ChunkPlan {
     /// The leading arguments of the log command, which come before the chunk's first command.
-    pub(super) head: CommandBuf,
-    pub(super) further: Cost,
+    pub(in crate::data) head: CommandBuf,
+    pub(in crate::data) further: Cost,
 }
 
 /// The estimated cost of a group of commands.
 #[derive(Default)]
-pub(super) struct Cost {
+pub(in crate::data) struct Cost {
     /// The number of commands. A transaction counts as one.
-    pub(super) count: usize,
-    pub(super) steps: usize,
-    pub(super) reply_bytes: usize,
-    /// See [`Data::admit`].
-    pub(super) may_grow: bool,
+    pub(in crate::data) count: usize,
+    pub(in crate::data) steps: usize,
+    pub(in crate::data) reply_bytes: usize,
+    /// See [`Router::admit`].
+    pub(in crate::data) may_grow: bool,
 }
 
 /// The write or transaction that starts a chunk.
@@ -42,7 +42,7 @@ pub(super) struct FirstCommand<'a> {
     pub(super) transaction: Option<&'a Queue>,
 }
 
-impl Data {
+impl Router<'_> {
     /// Plans which of a gateway's pipelined commands join `first` in its chunk (one log command). A
     /// write that is split across batches is alone in its chunk, so each of its parts gets the same
     /// plan.
@@ -96,7 +96,7 @@ impl Data {
 
     /// Chooses how many of the `offered` blocks (commands or complete transactions) enter the log.
     /// Returns them, each encoded as one argument, with their cost.
-    pub(super) fn choose_blocks(
+    pub(in crate::data) fn choose_blocks(
         &self,
         client: &Client,
         mut mode: Mode,
@@ -107,7 +107,7 @@ impl Data {
             connection: &client.connection,
             user_id: mode.user_id,
             is_watching: client.watches.count() > 0 || client.watches.failed,
-            users: &self.users,
+            users: self.users,
             store_version: self.store.version(),
         };
         let (mut further, mut logged) = (Cost::default(), Vec::with_capacity(offered.len()));
@@ -143,7 +143,7 @@ impl Data {
             let pop = BlockingCall { spec, db: mode.db, command };
             let may_join = is_shared && self.store.version() >= 3;
             BlockingCall::timeout_ms(spec, command).is_some()
-                && !(may_join && self.blocking.can_pop_immediately(&self.store, pop))
+                && !(may_join && self.blocking.can_pop_immediately(self.store, pop))
         };
         let growth = match *block {
             Block::Select(..) => return Some(Cost::default()),
