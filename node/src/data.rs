@@ -81,12 +81,13 @@ use self::standalone::StandaloneGateways;
 pub use self::tasks::{BackgroundTask, FinishedTask};
 use self::tracking::Trackers;
 pub use self::users::Deferred;
+use self::users::LocalUsers;
 use self::write_logging::WriteLogging;
-use crate::exchange::{ConsensusStatus, Event, Lease, Report, ToConsensus, ToData};
+use crate::exchange::{ConsensusStatus, Event, Lease, Report, ToConsensus, ToData, UsersReply};
 use crate::os::{crash, memory};
 use store::commands::TrackingStats;
 use store::resp::{Reply, ReplyWriter};
-use store::{Store, Users};
+use store::{Store, Users, UsersError, UsersRequest};
 
 /// Tick interval while a request is waiting. Each tick checks the timeouts.
 const TICK_US: u64 = 5_000;
@@ -173,10 +174,7 @@ pub struct Data {
     /// Connections that have lost their socket but still have requests to execute
     /// ([`Client::outlives_socket`]).
     lingering: BTreeSet<ClientId>,
-    /// A copy of the store's user accounts. This copy remains available while the store is dropped
-    /// to install a snapshot.
-    users: Arc<Users>,
-    deferred: Vec<Deferred>,
+    users: LocalUsers,
     /// When this node was last able to serve clients.
     served_us: u64,
     /// See [`Report::has_listeners`].
@@ -219,8 +217,7 @@ impl Data {
             trackers: Trackers::default(),
             background: Background::default(),
             lingering: BTreeSet::new(),
-            users: Arc::default(),
-            deferred: Vec::new(),
+            users: LocalUsers::default(),
             served_us: 0,
             listener_grace_until_us: 0,
             behaviour,
@@ -273,6 +270,24 @@ impl Data {
         } else {
             client.last_write_slot
         }
+    }
+
+    pub fn users(&self) -> &Arc<Users> {
+        self.users.current()
+    }
+
+    /// Proposes an operator's user management request.
+    pub fn request_users(&mut self, request: &UsersRequest, responder: UsersReply) {
+        match self.consensus_status.service.not_ready_reason() {
+            Some(reason) => responder.send(Err(UsersError::TryAgain(reason.to_lowercase()))),
+            None => users::propose(&mut self.batches, request, responder),
+        }
+    }
+
+    /// Returns the deferred commands that can now continue. Call this after each
+    /// [`Data::run_iteration`], and pass them to [`Data::resume`].
+    pub fn take_deferred(&mut self) -> Vec<Deferred> {
+        self.users.take_deferred()
     }
 
     pub fn is_blocked(&self, id: ClientId) -> bool {
@@ -405,7 +420,7 @@ impl Data {
             return false;
         }
         if !self.consensus_status.service.serves() {
-            self.restart_unconfirmed_reads();
+            self.reads.restart_unconfirmed(&mut self.clients);
         } else if let Some(round) = self.reads.confirm_waiting(now, lease) {
             self.to_consensus.round = Some(round);
         }
@@ -439,7 +454,7 @@ impl Data {
             }
             Event::RoundRejected(round) => {
                 if self.reads.waits_for_round(round) {
-                    self.restart_unconfirmed_reads();
+                    self.reads.restart_unconfirmed(&mut self.clients);
                 }
             }
             Event::BatchesAbandoned { unknown } => self.abandon_batches(unknown),
@@ -463,7 +478,7 @@ impl Data {
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
         rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
         self.pubsub.skip_to(below);
-        rule!(SnapshotReplacesUsers, self.adopt_users());
+        rule!(SnapshotReplacesUsers, self.users.adopt(&mut self.clients.table, &self.store));
         self.blocking.recheck_all_keys();
     }
 

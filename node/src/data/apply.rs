@@ -9,9 +9,8 @@ use rules::rule;
 use store::activity::CallLog;
 use store::apply::{Applied, EntryMetadata, LogCommand, Origin, Output, PREFETCH_BATCH_SIZE, Run};
 use store::commands::{LocalReply, Transaction};
-use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply, ReplyWriter};
-use store::{Applying, Limit, PartOutcome, Reading, Settled, TooManySessions, UserId};
+use store::{Applying, Limit, PartOutcome, Reading, TooManySessions};
 
 use super::Data;
 use super::background::TaskKind;
@@ -22,7 +21,6 @@ use super::clients::{
 };
 use super::reads::Wait;
 use super::reply_cache::ChunkReplies;
-use super::write_logging::WriteKind;
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, BatchedCommand};
 use crate::log::skip;
@@ -98,7 +96,7 @@ impl Data {
                 self.apply_batch(applying, &batch, requests);
             }
             self.note_changed_keys(None);
-            self.count_expired_keys();
+            self.clients.statistics.count_expired_keys(&mut self.store);
             self.limit_reply_cache();
         }
         self.pubsub.end_slot(&mut self.clients.table, &mut self.store, slot);
@@ -196,10 +194,13 @@ impl Data {
         match applied {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
-                if log.flushed_databases().is_some()
-                    || self.clients.statistics.activity.is_slow(&log)
+                // Metrics are absent only during journal replay. The node already printed log
+                // messages for these writes before it restarted.
+                let statistics = &self.clients.statistics;
+                if (log.flushed_databases().is_some() || statistics.activity.is_slow(&log))
+                    && statistics.metrics.is_some()
                 {
-                    self.log_write(current.origin, command, &log);
+                    self.write_logging.add(self.users.current(), current.origin, command, &log);
                 }
                 // For a direct (non-gateway) client, the log does not record whether the command
                 // may block, so check that here.
@@ -270,14 +271,19 @@ impl Data {
             }
             Applied::Part(PartOutcome::Lost | PartOutcome::Unfinished)
             | Applied::SessionsCleared => {}
-            Applied::Users(outcome) => self.finish_users_request(outcome, current.request.take()),
+            Applied::Users(outcome) => {
+                let (clients, request) = (&mut self.clients.table, current.request.take());
+                self.users.finish_request(clients, &self.store, outcome, request);
+            }
             Applied::Subscribers { has_effect } => {
                 let (clients, request) = (&mut self.clients, current.request.take());
                 self.pubsub.finish_update(clients, &mut self.store, has_effect, request);
             }
             Applied::SessionOpened(Ok(())) => self.clients.complete_with_end(id),
             Applied::SessionOpened(Err(error)) => self.reject_session(current, error),
-            Applied::Settled(chunk, settled) => self.reply_to_settle(id, chunk, settled),
+            Applied::Settled(chunk, settled) => {
+                self.reply_cache.reply_to_settle(&mut self.clients, id, chunk, settled)
+            }
         }
     }
 
@@ -295,25 +301,6 @@ impl Data {
         {
             client.connection.db = db;
         }
-    }
-
-    #[cold]
-    fn log_write(&mut self, origin: Origin, command: Command<'_>, log: &CallLog) {
-        // Metrics are absent only during journal replay. The node already printed log messages for
-        // these writes before it restarted.
-        if self.clients.statistics.metrics.is_none() {
-            return;
-        }
-        let user = match origin.sender.user_id {
-            UserId::OPEN => "default",
-            user_id => self.users.name(user_id),
-        };
-        let kind = WriteKind {
-            user: user.to_owned(),
-            command: String::from_utf8_lossy(command.name()).to_uppercase(),
-            flushed: log.flushed_databases(),
-        };
-        self.write_logging.add(kind, log.took_us(), origin.applying.slot);
     }
 
     fn record_for_fairness(
@@ -334,7 +321,7 @@ impl Data {
         // A read or `SELECT` in a chunk is counted only by the node that proposed it, just as for
         // direct clients.
         if current.request.is_some() || matches!(op, Op::Write) {
-            self.count_execution(NodeId(current.origin.node), id, log);
+            self.clients.count_execution(NodeId(current.origin.node), id, log);
         }
         match &mut current.chunk {
             Some(replies) => {
@@ -392,22 +379,10 @@ impl Data {
     fn reject_session(&mut self, current: &CurrentCommand, error: TooManySessions) {
         let id = current.id();
         let Some(client) = self.clients.table.get(id.client_id) else { return };
-        let user = self.users.of(current.origin.sender.user_id).map_or("", |user| &user.name);
+        let user =
+            self.users.current().of(current.origin.sender.user_id).map_or("", |user| &user.name);
         self.clients.statistics.note_rejected_session(&client.connection, user);
         self.clients.complete(id, &Reply::error(error.to_string()));
-    }
-
-    fn reply_to_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
-        let client = self.clients.table.get_mut(id.client_id);
-        let indexes = client.and_then(|it| it.settled_indexes.take()).unwrap_or(0..usize::MAX);
-        match (settled, self.reply_cache.get(chunk, indexes, &self.clients.table.memory)) {
-            (Settled::Executed, Some(frames)) => self.clients.table.send_cached(id, &frames),
-            (Settled::Void, _) => self.reply_cache.forget(chunk.session),
-            (Settled::Executed, None) | (Settled::Unknown, _) => {
-                return self.clients.complete_frame(id, &Frame::Unknown);
-            }
-        }
-        self.clients.complete_with_end(id);
     }
 
     /// Executes a read that a direct client pipelined after a write. The read is not in the log, so

@@ -1,10 +1,9 @@
-//! The side effects of an applied command other than its reply: statistics, cache invalidations,
-//! wake-ups and Pub/Sub messages.
+//! The side effects of an applied command other than its reply: cache invalidations, wake-ups and
+//! Pub/Sub messages.
 
-use paxos::NodeId;
 use rules::rule;
 use store::Recording;
-use store::activity::{CallLog, Caller};
+use store::activity::CallLog;
 
 use super::Data;
 use super::clients::{ClientId, RequestId};
@@ -33,25 +32,6 @@ impl Data {
         log
     }
 
-    /// Attributes an applied command to its client, or to its node if the client is not connected
-    /// here.
-    pub(super) fn count_execution(&mut self, node: NodeId, id: RequestId, log: CallLog) {
-        match self.clients.table.get(id.client_id) {
-            Some(_) => self.clients.record_stats(id.client_id, log),
-            None => self.clients.statistics.activity.add(log, Caller::Node(node.0)),
-        }
-    }
-
-    /// Adds the keys and fields that have expired since the last call to the statistics, and
-    /// returns their total.
-    pub(super) fn count_expired_keys(&mut self) -> u64 {
-        let count = self.store.take_expired_count();
-        self.clients.statistics.activity.add_expired_keys(count);
-        let field_count = self.store.take_expired_field_count();
-        self.clients.statistics.activity.totals.expired_fields += field_count;
-        count + field_count
-    }
-
     /// Configures the store to record only as much about changed keys as this node's clients need.
     pub(super) fn configure_key_recording(&mut self) {
         self.store.record_changed_keys(
@@ -70,7 +50,9 @@ impl Data {
         if !self.trackers.is_empty() {
             // A command may also remove expired keys. Its client does not know about those
             // removals, so it must be notified like any other client.
-            let has_expired_keys = rule!(ExpiryIsNotOwnWrite, self.count_expired_keys() > 0);
+            let statistics = &mut self.clients.statistics;
+            let has_expired_keys =
+                rule!(ExpiryIsNotOwnWrite, statistics.count_expired_keys(&mut self.store) > 0);
             self.trackers.invalidate(
                 &mut self.clients.table,
                 &changed,

@@ -28,11 +28,11 @@ mod upstreams;
 
 use std::collections::VecDeque;
 
-use paxos::Now;
+use paxos::{NodeId, Now};
 
 use crate::status::metrics::{Code, Op};
 use store::UserId;
-use store::activity::CallLog;
+use store::activity::{CallLog, Caller};
 use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
@@ -220,6 +220,15 @@ impl Clients {
         }
         if let Some(client) = self.table.by_id.get(&id) {
             self.statistics.activity.add(log, client.connection.caller());
+        }
+    }
+
+    /// Attributes an applied command to its client, or to its node if the client is not connected
+    /// here.
+    pub(super) fn count_execution(&mut self, node: NodeId, id: RequestId, log: CallLog) {
+        match self.table.get(id.client_id) {
+            Some(_) => self.record_stats(id.client_id, log),
+            None => self.statistics.activity.add(log, Caller::Node(node.0)),
         }
     }
 

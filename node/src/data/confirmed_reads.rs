@@ -3,7 +3,6 @@
 //! read that takes a lot of work or has a long reply is aborted and rerun by another thread on a
 //! copy of the store.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use paxos::Slot;
@@ -37,24 +36,7 @@ impl Data {
     /// Returns all reads to their connections' wait queues, to be routed again or rejected.
     pub(super) fn restart_reads(&mut self) {
         self.background.cancel(|ticket| ticket.kind != TaskKind::DryRun);
-        let reads = self.reads.take_all();
-        self.hold_reads(reads);
-    }
-
-    pub(super) fn restart_unconfirmed_reads(&mut self) {
-        let reads = self.reads.take_unconfirmed();
-        self.hold_reads(reads);
-    }
-
-    /// Requeues reads for a retry, which is safe because they change no data.
-    fn hold_reads(&mut self, reads: impl Iterator<Item = WaitingRead>) {
-        let mut reads = Vec::from_iter(reads);
-        // Sort newest first, so that each request is inserted at the front of its queue, which is
-        // cheap.
-        reads.sort_by_key(|read| (read.id.client_id, Reverse(read.id.sequence)));
-        for WaitingRead { id, request, .. } in reads {
-            self.clients.restart(id, request);
-        }
+        self.reads.restart_all(&mut self.clients);
     }
 
     /// Serves confirmed reads until `bytes_left` is 0. Returns false if no read was served.
@@ -142,14 +124,15 @@ impl Data {
             return Ok(self.run_trial(read, reading));
         }
         let Some(call) = read.command().map(OwnedCommand::call) else {
-            self.end_barrier(read.id, None);
+            self.users.end_barrier(&mut self.clients, read.id, None);
             return Ok(1);
         };
         let command = call.command;
         // Check permissions here for commands that the store does not execute, such as `WATCH`. The
         // store checks all others.
         if !call.spec.is_read()
-            && let Err(rejection) = self.clients.check_permissions(&self.users, read.id, call)
+            && let Err(rejection) =
+                self.clients.check_permissions(self.users.current(), read.id, call)
         {
             self.clients.complete(read.id, &rejection);
             return Ok(command.len());

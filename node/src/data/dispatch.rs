@@ -27,7 +27,7 @@ impl Data {
     pub(super) fn router(&self) -> Router<'_> {
         Router {
             store: &self.store,
-            users: &self.users,
+            users: self.users.current(),
             clients: &self.clients,
             batches: &self.batches,
             blocking: &self.blocking,

@@ -46,7 +46,7 @@ impl Data {
         let Some(client) = self.clients.table.get_mut(id) else { return };
         let is_short = command.encoded().len() <= REQUEST_BYTES_MAX;
         let Some(request) = is_short.then(|| Request::read(command)).flatten() else {
-            return self.reject(id, &Reply::error(INVALID));
+            return self.clients.reject(id, &Reply::error(INVALID));
         };
         match request {
             Request::Status { version, .. } | Request::Upstream { version, .. }
@@ -78,7 +78,9 @@ impl Data {
                 }
                 client.connection.become_upstream(kind);
             }
-            _ if !client.connection.is_upstream() => self.reject(id, &Reply::error(INVALID)),
+            _ if !client.connection.is_upstream() => {
+                self.clients.reject(id, &Reply::error(INVALID))
+            }
             Request::BreakWatch => self.clients.mark_watch_failed(id),
             Request::Release => {
                 let is_idle = !client.has_pending() && !client.has_unsent();
@@ -105,7 +107,7 @@ impl Data {
             Request::Upstream { .. }
             | Request::Resume(_)
             | Request::Report(_)
-            | Request::Introduce(_) => self.reject(id, &Reply::error(INVALID)),
+            | Request::Introduce(_) => self.clients.reject(id, &Reply::error(INVALID)),
             Request::RollCall => {
                 let frame = Frame::RollCall(self.roll_call.reports(&self.clients.table));
                 if let Some(id) = self.clients.add_internal_request(id, Op::Local, 0) {
@@ -157,7 +159,7 @@ impl Data {
         }
         // Reject without waiting for up-to-date ACL rules: if this node's rules are stale, the
         // gateway tries another node.
-        if let Err(error) = resume.check_permissions(&self.clients, &self.users, id) {
+        if let Err(error) = resume.check_permissions(&self.clients, self.users.current(), id) {
             return self.clients.complete(id, &error);
         }
         self.clients.make_exclusive(id);

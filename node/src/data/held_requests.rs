@@ -102,7 +102,7 @@ impl Data {
         }
         match request {
             ClientRequest::Barrier => {
-                return self.end_barrier(*id, Some(reply.clone()));
+                return self.users.end_barrier(&mut self.clients, *id, Some(reply.clone()));
             }
             ClientRequest::Command(command) => {
                 if command.call().is_watch() {

@@ -9,6 +9,7 @@
 
 mod confirmed;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use config::Behaviour;
@@ -17,7 +18,7 @@ use rules::rule;
 
 use self::confirmed::ConfirmedReads;
 pub(super) use self::confirmed::{ReadPath, Wait, WaitingRead};
-use super::clients::{ClientId, ClientRequest, ClientTable, RequestId};
+use super::clients::{ClientId, ClientRequest, ClientTable, Clients, RequestId};
 use crate::exchange::Lease;
 
 #[derive(Debug, Default)]
@@ -57,7 +58,7 @@ impl PendingReads {
         std::mem::replace(&mut self.in_rounds, later).into_values().flatten()
     }
 
-    pub(super) fn take_unconfirmed(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
+    fn take_unconfirmed(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
         self.take_rounds(self.last_round).chain(std::mem::take(&mut self.waiting))
     }
 
@@ -130,8 +131,13 @@ impl PendingReads {
         reads.for_each(|read| self.confirmed.push(WaitingRead { path, clock_ms, ..read }));
     }
 
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
-        self.take_unconfirmed().chain(self.confirmed.take_all())
+    /// Returns all reads to their connections' wait queues, to be routed again or rejected.
+    pub(super) fn restart_all(&mut self, clients: &mut Clients) {
+        restart(clients, self.take_unconfirmed().chain(self.confirmed.take_all()));
+    }
+
+    pub(super) fn restart_unconfirmed(&mut self, clients: &mut Clients) {
+        restart(clients, self.take_unconfirmed());
     }
 
     /// Whether a read has waited too long for the leader.
@@ -152,5 +158,16 @@ impl PendingReads {
         };
         let oldest_round = self.in_rounds.values().filter(|it| !it.is_empty()).take(1).flatten();
         oldest_round.chain(self.confirmed.waiting_for_timestamp()).any(is_overdue)
+    }
+}
+
+/// Requeues reads for a retry, which is safe because they change no data.
+fn restart(clients: &mut Clients, reads: impl Iterator<Item = WaitingRead>) {
+    let mut reads = Vec::from_iter(reads);
+    // Sort newest first, so that each request is inserted at the front of its queue, which is
+    // cheap.
+    reads.sort_by_key(|read| (read.id.client_id, Reverse(read.id.sequence)));
+    for WaitingRead { id, request, .. } in reads {
+        clients.restart(id, request);
     }
 }

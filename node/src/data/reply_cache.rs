@@ -16,12 +16,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rules::{required, rule};
-use store::CHUNK_LIMITS;
 use store::apply::ChunkHead;
 use store::resp::ReplyWriter;
 use store::resp::gateway::{ChunkId, Frame, SessionId, split_frames};
+use store::{CHUNK_LIMITS, Settled};
 
-use super::clients::{MemoryLimit, SharedBytes};
+use super::clients::{Clients, MemoryLimit, RequestId, SharedBytes};
 
 /// Cached replies expire after this many seconds. Only time during which the node is serving
 /// counts.
@@ -110,7 +110,7 @@ impl ReplyCache {
 
     /// Returns the frames of the executed commands at these indexes, or `None` if any of them was
     /// dropped.
-    pub(super) fn get(
+    fn get(
         &self,
         id: ChunkId,
         indexes: Range<usize>,
@@ -156,10 +156,30 @@ impl ReplyCache {
         }
     }
 
-    pub(super) fn forget(&mut self, id: SessionId) {
+    fn forget(&mut self, id: SessionId) {
         if let Some(entry) = self.by_session.remove(&id) {
             self.bytes -= entry.bytes();
         }
+    }
+
+    /// Tells a gateway whether its chunk was executed, and sends the replies if they are cached.
+    pub(super) fn reply_to_settle(
+        &mut self,
+        clients: &mut Clients,
+        id: RequestId,
+        chunk: ChunkId,
+        settled: Settled,
+    ) {
+        let client = clients.table.get_mut(id.client_id);
+        let indexes = client.and_then(|it| it.settled_indexes.take()).unwrap_or(0..usize::MAX);
+        match (settled, self.get(chunk, indexes, &clients.table.memory)) {
+            (Settled::Executed, Some(frames)) => clients.table.send_cached(id, &frames),
+            (Settled::Void, _) => self.forget(chunk.session),
+            (Settled::Executed, None) | (Settled::Unknown, _) => {
+                return clients.complete_frame(id, &Frame::Unknown);
+            }
+        }
+        clients.complete_with_end(id);
     }
 
     /// Expires old replies and enforces the size limit. Call this on each tick while the node is

@@ -64,13 +64,14 @@ impl Data {
         let spec = commands::check(command)?;
         connection.last_command = spec.name;
         connection.last_command_ms = now.wall_ms;
-        commands::authorize(connection, spec, &self.users)?;
+        let users = self.users.current();
+        commands::authorize(connection, spec, users)?;
         let permissions = match &connection.identity {
-            Some(user) => commands::check_permissions(&self.users, user.user_id, spec, command),
+            Some(user) => commands::check_permissions(users, user.user_id, spec, command),
             None => Ok(()),
         };
         if may_defer
-            && (permissions.is_err() || commands::has_unknown_password(&self.users, spec, command))
+            && (permissions.is_err() || commands::has_unknown_password(users, spec, command))
         {
             if let Some(barrier) = self.clients.add_barrier(id, command) {
                 self.begin(barrier, ClientRequest::Barrier);
@@ -108,7 +109,8 @@ impl Data {
         } else if let Handler::Transaction(step) = spec.handler {
             self.handle_transaction_command(id, step, call);
         } else if client.queue.is_some() && !is_never_queued {
-            return (!self.queue_command(id, call)).then_some(spec);
+            let is_handled = self.clients.queue_command(id, call, self.command_bytes_max());
+            return (!is_handled).then_some(spec);
         } else if let Err(reply) = commands::validate(spec, command) {
             self.clients.statistics.activity.add_rejected(spec.name);
             self.clients.reply_immediately(id, Op::Invalid, &reply);
@@ -152,7 +154,9 @@ impl Data {
                 self.discard(id, reply);
             }
             ConnectionEffect::Closes => self.clients.reply_immediately(id, Op::Local, &reply),
-            _ if self.queue_of(id).is_some() => self.queue_precomputed(id, reply),
+            _ if self.clients.queue_of(id).is_some() => {
+                self.clients.queue_precomputed(id, reply, self.command_bytes_max())
+            }
             _ => self.clients.reply_immediately(id, Op::Local, &reply),
         }
     }

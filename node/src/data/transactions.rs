@@ -7,21 +7,10 @@
 use super::Data;
 use super::clients::{Call, ClientId, ClientRequest, Exec, Queue, REQUEST_BYTES};
 use crate::status::metrics::Op;
-use store::Limit;
-use store::commands::{self, ConnectionEffect, Handler, Transaction, TransactionStep as Step};
-use store::resp::{Command, Reply, longer_than, total_bytes_max};
-
-const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
+use store::commands::{self, Handler, Transaction, TransactionStep as Step};
+use store::resp::{Command, Reply};
 
 impl Data {
-    /// Sends an error for a rejected command. Inside `MULTI`, this also makes the next `EXEC` fail.
-    pub(super) fn reject(&mut self, id: ClientId, reply: &Reply) {
-        if let Some(queue) = self.queue_of(id) {
-            queue.rejected = true;
-        }
-        self.clients.reply_immediately(id, Op::Invalid, reply);
-    }
-
     /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also
     /// discards the transaction.
     pub(super) fn reject_command(&mut self, id: ClientId, command: Command<'_>, reply: &Reply) {
@@ -38,7 +27,7 @@ impl Data {
                     Transaction::discard_error(text.strip_prefix("ERR ").unwrap_or(text)),
                 );
             }
-            _ => self.reject(id, reply),
+            _ => self.clients.reject(id, reply),
         }
     }
 
@@ -48,10 +37,6 @@ impl Data {
         if let Some(request) = self.clients.add_request(id, Op::Local, REQUEST_BYTES) {
             self.begin(request, ClientRequest::Unwatch(reply));
         }
-    }
-
-    pub(super) fn queue_of(&mut self, id: ClientId) -> Option<&mut Queue> {
-        self.clients.table.get_mut(id)?.queue.as_mut()
     }
 
     pub(super) fn handle_transaction_command(&mut self, id: ClientId, step: Step, call: Call<'_>) {
@@ -88,51 +73,14 @@ impl Data {
             }
             // Inside `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys
             // before it executes the queued commands.
-            (Step::Unwatch, true) => return self.queue_precomputed(id, Reply::OK),
+            (Step::Unwatch, true) => {
+                return self.clients.queue_precomputed(id, Reply::OK, self.command_bytes_max());
+            }
             (Step::Unwatch, false) => {
                 self.clients.record_local_stats(id, call);
                 return self.discard(id, Reply::OK);
             }
         };
         self.clients.reply_immediately(id, Op::Invalid, &Reply::error(error));
-    }
-
-    /// Queues or rejects a command inside `MULTI`. Returns false if the command must be executed
-    /// immediately; the caller must then execute it and pass the reply to
-    /// [`Data::send_local_reply`].
-    pub(super) fn queue_command(&mut self, id: ClientId, call: Call<'_>) -> bool {
-        let Call { spec, command } = call;
-        let database = || commands::database(spec.arguments(command).next()?).ok();
-        let selected_db =
-            (spec.connection_effect == ConnectionEffect::Selects).then(database).flatten();
-        if spec.is_data() || selected_db.is_some() {
-            self.queue(id, |queue, bytes_max| {
-                queue.selected_db = selected_db.or(queue.selected_db);
-                queue.push(call, bytes_max)
-            });
-        } else if spec.connection_effect == ConnectionEffect::Changes {
-            self.reject(id, &Reply::error("ERR Command not allowed inside a transaction"));
-        } else {
-            return false;
-        }
-        true
-    }
-
-    pub(super) fn queue_precomputed(&mut self, id: ClientId, reply: Reply) {
-        self.queue(id, |queue, bytes_max| queue.push_precomputed(reply, bytes_max));
-    }
-
-    /// Calls `push` with this client's queue and its maximum size in bytes. Replies with `QUEUED`,
-    /// or with an error if the queue would become too large.
-    fn queue(&mut self, id: ClientId, push: impl FnOnce(&mut Queue, usize) -> bool) {
-        let bytes_max = self.command_bytes_max();
-        let Some(queue) = self.queue_of(id) else { return };
-        if push(queue, total_bytes_max(bytes_max)) {
-            self.clients.reply_immediately(id, Op::Local, &QUEUED);
-        } else {
-            self.clients.statistics.count_rejection(Limit::Size);
-            let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));
-            self.reject(id, &reply);
-        }
     }
 }

@@ -6,7 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use store::activity::Databases;
+use store::activity::{CallLog, Databases};
+use store::apply::Origin;
+use store::resp::Command;
+use store::{UserId, Users};
 
 /// In each period, up to this many flushes and this many slow writes are logged immediately. The
 /// rest are summarized.
@@ -15,12 +18,12 @@ const PERIOD_US: u64 = 5_000_000;
 
 /// Writes of the same kind can be summarized in one log line.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct WriteKind {
-    pub user: String,
-    pub command: String,
+struct WriteKind {
+    user: String,
+    command: String,
     /// The databases that the write flushed. `None` for a write that is logged only because it was
     /// slow.
-    pub flushed: Option<Databases>,
+    flushed: Option<Databases>,
 }
 
 /// The number of writes that one line covers, and the duration and slot of the slowest.
@@ -42,7 +45,24 @@ pub(super) struct WriteLogging {
 }
 
 impl WriteLogging {
-    pub(super) fn add(&mut self, kind: WriteKind, took_us: u64, slot: u64) {
+    #[cold]
+    pub(super) fn add(
+        &mut self,
+        users: &Users,
+        origin: Origin,
+        command: Command<'_>,
+        log: &CallLog,
+    ) {
+        let user = match origin.sender.user_id {
+            UserId::OPEN => "default",
+            user_id => users.name(user_id),
+        };
+        let kind = WriteKind {
+            user: user.to_owned(),
+            command: String::from_utf8_lossy(command.name()).to_uppercase(),
+            flushed: log.flushed_databases(),
+        };
+        let (took_us, slot) = (log.took_us(), origin.applying.slot);
         let count =
             if kind.flushed.is_some() { &mut self.flush_count } else { &mut self.slow_count };
         *count += 1;

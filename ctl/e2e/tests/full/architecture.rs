@@ -267,6 +267,7 @@ fn data_side_files_have_no_call_cycles() {
         "monitors",
         "reads",
         "tracking",
+        "users",
     ];
     for source in select(&node, "crate::data", &parts) {
         forbid(source, "Data");

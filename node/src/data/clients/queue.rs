@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use store::commands::{LocalReply, Transaction, Watch};
+use store::Limit;
+use store::commands::{self, ConnectionEffect, LocalReply, Transaction, Watch};
 use store::resp::number::parse_u64;
-use store::resp::{Command, CommandBuf, Protocol, Reply, put_word};
+use store::resp::{Command, CommandBuf, Protocol, Reply, longer_than, put_word, total_bytes_max};
 
-use super::{Call, Growth, REQUEST_BYTES};
+use super::{Call, ClientId, Clients, Growth, REQUEST_BYTES};
+use crate::status::metrics::Op;
+
+const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
 
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
@@ -140,6 +144,73 @@ impl Exec {
     /// Returns the arguments that precede the queued commands in the log.
     pub fn log_command_head(&self) -> CommandBuf {
         Transaction::head(&Vec::from_iter(self.watched()))
+    }
+}
+
+impl Clients {
+    /// Sends an error for a rejected command. Inside `MULTI`, this also makes the next `EXEC` fail.
+    pub(in crate::data) fn reject(&mut self, id: ClientId, reply: &Reply) {
+        if let Some(queue) = self.queue_of(id) {
+            queue.rejected = true;
+        }
+        self.reply_immediately(id, Op::Invalid, reply);
+    }
+
+    pub(in crate::data) fn queue_of(&mut self, id: ClientId) -> Option<&mut Queue> {
+        self.table.get_mut(id)?.queue.as_mut()
+    }
+
+    /// Queues or rejects a command inside `MULTI`. Returns false if the command must be executed
+    /// immediately; its reply then goes to [`Clients::queue_precomputed`]. `bytes_max` is the size
+    /// limit of one command.
+    pub(in crate::data) fn queue_command(
+        &mut self,
+        id: ClientId,
+        call: Call<'_>,
+        bytes_max: usize,
+    ) -> bool {
+        let Call { spec, command } = call;
+        let database = || commands::database(spec.arguments(command).next()?).ok();
+        let selected_db =
+            (spec.connection_effect == ConnectionEffect::Selects).then(database).flatten();
+        if spec.is_data() || selected_db.is_some() {
+            self.queue(id, bytes_max, |queue, total_max| {
+                queue.selected_db = selected_db.or(queue.selected_db);
+                queue.push(call, total_max)
+            });
+        } else if spec.connection_effect == ConnectionEffect::Changes {
+            self.reject(id, &Reply::error("ERR Command not allowed inside a transaction"));
+        } else {
+            return false;
+        }
+        true
+    }
+
+    pub(in crate::data) fn queue_precomputed(
+        &mut self,
+        id: ClientId,
+        reply: Reply,
+        bytes_max: usize,
+    ) {
+        self.queue(id, bytes_max, |queue, total_max| queue.push_precomputed(reply, total_max));
+    }
+
+    /// Calls `push` with this client's queue and its maximum size in bytes. Replies with `QUEUED`,
+    /// or with an error if the queue would become too large.
+    fn queue(
+        &mut self,
+        id: ClientId,
+        bytes_max: usize,
+        push: impl FnOnce(&mut Queue, usize) -> bool,
+    ) {
+        let Some(queue) = self.queue_of(id) else { return };
+        if push(queue, total_bytes_max(bytes_max)) {
+            self.reply_immediately(id, Op::Local, &QUEUED);
+        } else {
+            self.statistics.count_rejection(Limit::Size);
+            let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));
+            self.reject(id, &reply);
+        }
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use store::Limit;
 use store::activity::Activity;
 use store::commands::ConnectionState;
+use store::{Limit, Store};
 
 use crate::status::logging::LogLimiter;
 use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
@@ -37,6 +37,16 @@ impl Statistics {
                  user's clients that write or run blocking commands concurrently{more}"
             );
         });
+    }
+
+    /// Adds the keys and fields that have expired since the last call to the statistics, and
+    /// returns their total.
+    pub(in crate::data) fn count_expired_keys(&mut self, store: &mut Store) -> u64 {
+        let count = store.take_expired_count();
+        self.activity.add_expired_keys(count);
+        let field_count = store.take_expired_field_count();
+        self.activity.totals.expired_fields += field_count;
+        count + field_count
     }
 
     /// Counts a reply if it is an error, and returns its metrics label.
