@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 pub type Parsed<T> = Result<T, String>;
 
 pub fn text(text: &str) -> Parsed<String> {
@@ -129,10 +131,7 @@ pub fn size(text: &str) -> Parsed<u64> {
 
 /// A network such as `10.0.0.0/8` or `fd00::/8`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cidr {
-    network: IpAddr,
-    prefix_bits: u8,
-}
+pub struct Cidr(IpNet);
 
 impl FromStr for Cidr {
     type Err = String;
@@ -143,31 +142,21 @@ impl FromStr for Cidr {
                 "invalid network: {reason}; use an address and a prefix, for example 10.0.0.0/8"
             )
         };
+        // `IpNet` has a parser too, but it needs a prefix, and does not say which part is invalid.
         let parts = text.split_once('/');
-        let (address, prefix) = parts.map_or((text, None), |(address, bits)| (address, Some(bits)));
-        let network: IpAddr = address.parse().map_err(|_| error("not an IP address"))?;
-        let bits_max = if network.is_ipv4() { 32 } else { 128 };
-        let prefix_bits = match prefix {
-            None => bits_max,
-            Some(prefix) => prefix.parse().map_err(|_| error("the prefix is not a number"))?,
-        };
-        if prefix_bits > bits_max {
-            return Err(error("the prefix is longer than the address"));
-        }
-        Ok(Cidr { network, prefix_bits })
+        let address = parts.map_or(text, |(address, _)| address);
+        let address: IpAddr = address.parse().map_err(|_| error("not an IP address"))?;
+        let Some((_, bits)) = parts else { return Ok(Cidr(address.into())) };
+        let bits = bits.parse().map_err(|_| error("the prefix is not a number"))?;
+        let network = IpNet::new(address, bits);
+        network.map(Cidr).map_err(|_| error("the prefix is longer than the address"))
     }
 }
 
 impl Cidr {
+    /// An IPv4-mapped IPv6 address counts as its IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        let bits = |address| match address {
-            IpAddr::V4(address) => u128::from(u32::from(address)) << 96,
-            IpAddr::V6(address) => address.into(),
-        };
-        let differing: u128 = bits(self.network) ^ bits(address);
-        address.is_ipv4() == self.network.is_ipv4()
-            && differing.leading_zeros() >= self.prefix_bits.into()
+        self.0.contains(&address.to_canonical())
     }
 }
 
