@@ -213,9 +213,9 @@ pub struct Sibling {
     pub pid: u32,
     pub release: String,
     pub client_count: usize,
-    /// Time since the process started. `None` if the reporting gateway runs release 0.3.
+    /// Time since the process started. `None` if it cannot be determined.
     pub age_seconds: Option<u64>,
-    /// A few of its clients. Empty if either process runs release 0.3.
+    /// A few of its clients.
     pub clients: Vec<Client>,
 }
 

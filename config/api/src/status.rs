@@ -7,11 +7,15 @@
 //! Older and newer releases read this format. Every new field therefore needs a default, and only
 //! enums with an `Other` variant may gain variants.
 
-use std::collections::BTreeSet;
+mod cluster;
+mod readiness;
+
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub use self::cluster::{leader, newest_configuration, stale_members};
+pub use self::readiness::{LAG_SLOTS_MAX, too_far_behind};
 use crate::format::{group_digits, millis, read_name, read_sanitized_json};
 
 /// Version of the `/status` format. Incremented when a field is removed or changes meaning.
@@ -476,15 +480,6 @@ impl StateHash {
     }
 }
 
-// Thresholds for [`NodeStatus::readiness`]. Clients should avoid a node that exceeds one of them,
-// but the node still participates in the protocol.
-
-const AGE_MS_MAX: u64 = 2_000;
-const CONTACT_MS_MAX: u64 = 1_000;
-const STALLED_MS_MAX: u64 = 2_000;
-/// The maximum lag of a ready node, unless the inventory overrides it.
-pub const LAG_SLOTS_MAX: u64 = 1_000;
-
 /// How far back a node's status lists restarts, in milliseconds.
 pub const RESTART_WINDOW_MS: u64 = 300_000;
 /// Memory counts as full if a write of this size does not fit. The leader rejects any write that
@@ -560,101 +555,6 @@ impl NodeStatus {
         let limit = self.store_limit_bytes;
         limit > 0 && limit.saturating_sub(self.store_bytes) < SMALL_WRITE_BYTES
     }
-
-    pub fn is_stuck(&self) -> bool {
-        self.age_ms > AGE_MS_MAX
-    }
-
-    /// Returns an error with the reason if this node cannot serve clients, or if the cluster should
-    /// not rely on it as a voter.
-    pub fn readiness(&self, lag_slots_max: u64) -> Result<(), String> {
-        self.readiness_for(lag_slots_max, self.can_accept)
-    }
-
-    /// Returns whether this node can serve at least reads and deletions, which work even with a
-    /// full disk or a missing data directory.
-    pub fn serves(&self, lag_slots_max: u64) -> bool {
-        let can_accept = self.can_accept || self.disk_is_full || self.has_lost_data;
-        self.readiness_for(lag_slots_max, can_accept).is_ok()
-    }
-
-    fn readiness_for(&self, lag_slots_max: u64, can_accept: bool) -> Result<(), String> {
-        if self.is_stuck() {
-            return Err(format!(
-                "the event loop has not completed an iteration for {} ms",
-                self.age_ms
-            ));
-        }
-        let Some(leader) = self.leader else {
-            return Err(format!(
-                "no leader known ({} of {} peers connected)",
-                self.peers.iter().filter(|peer| peer.connected).count(),
-                self.peers.len()
-            ));
-        };
-        let name = self.configuration.name_of(leader);
-        let contact_ms = match self.role {
-            Role::Leader => Some(0),
-            // `leader_contact_ms` was measured when the status was created, so add the age of the
-            // status.
-            _ => self.leader_contact_ms.map(|contact_ms| contact_ms.saturating_add(self.age_ms)),
-        };
-        let contact_ms = contact_ms.ok_or_else(|| format!("no message from leader {name} yet"))?;
-        if contact_ms > CONTACT_MS_MAX {
-            return Err(format!("the last message from leader {name} was {contact_ms} ms ago"));
-        }
-        let known_slot = self.highest_known_slot.max(self.chosen_slot);
-        let lag_slots = known_slot.saturating_sub(self.applied_slot);
-        if lag_slots > lag_slots_max {
-            return Err(too_far_behind(lag_slots, lag_slots_max));
-        }
-        if !can_accept {
-            let reason = self.can_accept_reason.as_deref().unwrap_or("no reason given");
-            return Err(format!("cannot accept proposals: {reason}"));
-        }
-        if self.stalled_ms > STALLED_MS_MAX {
-            return Err(format!(
-                "no slot was chosen for {} ms, and {} proposals are waiting",
-                self.stalled_ms, self.proposals_pending
-            ));
-        }
-        self.cannot_serve.clone().map_or(Ok(()), Err)
-    }
-}
-
-pub fn too_far_behind(slots: u64, limit: u64) -> String {
-    format!("{slots} slots behind; the limit is {limit}")
-}
-
-/// Returns the leader's status. If several nodes claim to be the leader, the highest ballot wins.
-pub fn leader<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> Option<&'a NodeStatus> {
-    statuses.filter(|status| status.role == Role::Leader).max_by_key(|status| status.ballot)
-}
-
-pub fn newest_configuration<'a>(
-    statuses: impl Iterator<Item = &'a NodeStatus>,
-) -> Option<&'a Configuration> {
-    let configurations = statuses.map(|status| &status.configuration);
-    configurations.filter(|c| !c.members.is_empty()).max_by_key(|c| c.number)
-}
-
-/// Returns the ids of the members that another member rejects as stale. Their disks have lost votes
-/// that they cast, so they do not count toward a quorum even if they are running and look healthy.
-pub fn stale_members<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTreeSet<u32> {
-    let statuses = Vec::from_iter(statuses);
-    let newest = newest_configuration(statuses.iter().copied());
-    let is_member = |id: u32| newest.is_some_and(|newest| newest.member(id).is_some());
-    let mut stale_ids = BTreeSet::new();
-    for witness in statuses.iter().filter(|status| is_member(status.id)) {
-        for name in witness.rejected.iter().filter_map(|rejected| rejected.stale_disk.as_ref()) {
-            // During a rebuild, the old node and its replacement have the same name. Pick the lower
-            // id, because the old node is the stale one.
-            let same_name =
-                witness.configuration.members.iter().filter(|member| member.name == *name);
-            stale_ids.extend(same_name.map(|member| member.id).min().filter(|id| is_member(*id)));
-        }
-    }
-    stale_ids
 }
 
 /// Describes the lagging peers, if any, that cause the leader to throttle writes.
