@@ -201,8 +201,7 @@ fn fingerprints(lab: &Lab) -> Vec<String> {
 /// Runs the first client commands from the manual: the `redis-cli` line, then the Python
 /// snippet.
 fn run_guide_examples(site: &Site, password: &str) {
-    let guide =
-        fs::read_to_string(checkout().join("deploy/manual/connect.md")).unwrap();
+    let guide = fs::read_to_string(checkout().join("deploy/manual/connect.md")).unwrap();
     let guide = guide.replace("PASSWORD", password);
     let guide = guide.replace("mine.ca.pem", site.path("mine.ca.pem").to_str().unwrap());
     let guide = guide.replace("10.0.0.11", &site.address("n1"));
