@@ -24,7 +24,8 @@ use crate::addresses::own_address;
 use crate::processes::{self, Process};
 
 /// Each release, with the store version that it writes.
-const RELEASES: &[(&str, u32)] = &[("0.1.0", 1), ("0.2.0", 2), ("0.3.0", 3), ("0.4.0", 3)];
+const RELEASES: &[(&str, u32)] =
+    &[("0.1.0", 1), ("0.2.0", 2), ("0.3.0", 3), ("0.4.0", 3), ("0.5.0", 4)];
 const CLUSTER_UUID: &str = "0123456789abcdef0123456789abcdef";
 
 /// A part of the data. Its user has the same name, and a password that repeats one digit.

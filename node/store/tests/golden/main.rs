@@ -20,7 +20,8 @@ use self::entry::Node;
 use self::words::digest;
 
 /// The store versions of published releases, each with the digest of its files. Never change a digest.
-const RELEASED: &[(u32, &str)] = &[(1, "21d28da9"), (2, "f8994b0a"), (3, "b90edfe1")];
+const RELEASED: &[(u32, &str)] =
+    &[(1, "21d28da9"), (2, "f8994b0a"), (3, "b90edfe1"), (4, "a2bdad28")];
 /// The only file of a released version to which lines may be added.
 const ADDED: &str = "added.txt";
 /// The file with the properties of all commands. All other files are logs.
