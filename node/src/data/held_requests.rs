@@ -50,7 +50,7 @@ impl Data {
         if now.mono_us < arrived_us + hold_us {
             return None;
         }
-        let reason = match self.route(held.id, client, &mut held.request) {
+        let reason = match self.router().route(held.id, client, &mut held.request) {
             Err(reason) => reason,
             // The read is routable, so it is still waiting either because the leader did not
             // confirm it in time, or because the batch was full and it was not retried.
@@ -102,7 +102,7 @@ impl Data {
         }
         match request {
             ClientRequest::Barrier => {
-                return self.end_barrier(*id, Some(reply.clone()));
+                return self.users.end_barrier(&mut self.clients, *id, Some(reply.clone()));
             }
             ClientRequest::Command(command) => {
                 if command.call().is_watch() {
