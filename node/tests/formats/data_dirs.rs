@@ -210,37 +210,41 @@ fn files_in(node: &Node, dir: &str) -> Vec<String> {
 
 #[test]
 fn data_directories_of_all_releases_open_and_reach_the_newest_store_version() {
-    for &(release, store_version) in RELEASES {
-        let name = format!("data-{release}.hex");
-        if golden::should_write(&name) {
-            let binary =
-                std::env::var_os("RECORD_WITH").expect("the path of that release's binary");
-            record(release, store_version, Path::new(&binary));
+    // If this machine's clock is not synchronized, each node waits 30 s for it.
+    std::thread::scope(|scope| {
+        for &(release, store_version) in RELEASES {
+            scope.spawn(move || open_and_upgrade(release, store_version));
         }
-        let node = Node::new(Path::new(env!("CARGO_BIN_EXE_paxos-node")));
-        for (name, bytes) in golden::read_files(&name) {
-            let path = node.dir.path().join(name);
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(path.parent().unwrap())
-                .unwrap();
-            let mut file =
-                fs::File::options().write(true).create_new(true).mode(0o600).open(path).unwrap();
-            file.write_all(&bytes).unwrap();
-        }
-        let recorded = golden::read(&format!("data-{release}.txt"));
+    });
+}
 
-        let process = node.start();
-        assert_eq!(node.status().configuration.store_version, store_version, "{release}");
-        assert_eq!(node.read_all(), recorded, "{release}");
-        let newest = STORE_VERSION_NEWEST.to_string();
+fn open_and_upgrade(release: &str, store_version: u32) {
+    let name = format!("data-{release}.hex");
+    if golden::should_write(&name) {
+        let binary = std::env::var_os("RECORD_WITH").expect("the path of that release's binary");
+        record(release, store_version, Path::new(&binary));
+    }
+    let node = Node::new(Path::new(env!("CARGO_BIN_EXE_paxos-node")));
+    for (name, bytes) in golden::read_files(&name) {
+        let path = node.dir.path().join(name);
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
+        let mut file =
+            fs::File::options().write(true).create_new(true).mode(0o600).open(path).unwrap();
+        file.write_all(&bytes).unwrap();
+    }
+    let recorded = golden::read(&format!("data-{release}.txt"));
+
+    let process = node.start();
+    assert_eq!(node.status().configuration.store_version, store_version, "{release}");
+    assert_eq!(node.read_all(), recorded, "{release}");
+    let newest = STORE_VERSION_NEWEST.to_string();
+    if store_version < STORE_VERSION_NEWEST {
         eventually("the store version is raised", || {
             node.run(&["admin", "member", "settings", "--store-version", &newest])
         });
-        until("it is on disk", || node.status().store_version_on_disk == STORE_VERSION_NEWEST);
-        drop(process);
-        let _process = node.start();
-        assert_eq!(node.read_all(), recorded, "{release} with store version {newest}");
     }
+    until("it is on disk", || node.status().store_version_on_disk == STORE_VERSION_NEWEST);
+    drop(process);
+    let _process = node.start();
+    assert_eq!(node.read_all(), recorded, "{release} with store version {newest}");
 }
