@@ -12,7 +12,7 @@ use config::Listen;
 use deploy::{Error, Kind, Result};
 use monitoring::exposition::metric_value;
 use monitoring::http;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::child_process::{self, ChildProcess};
 use super::{Spec, io_error, run_node_binary};
@@ -119,9 +119,14 @@ impl LocalNode {
         self.signal(Signal::TERM);
     }
 
-    /// Sends SIGSTOP. The process pauses, but its sockets stay open.
+    /// Sends SIGSTOP, and returns once all threads have stopped. The sockets stay open.
     pub fn pause(&mut self) {
         self.signal(Signal::STOP);
+        // Until one thread is scheduled to take the signal, the others keep serving requests.
+        if let Some(child) = &self.child {
+            let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let _ = waitid(WaitId::Pid(Pid::from_child(&child.0)), events);
+        }
     }
 
     pub fn resume(&mut self) {
