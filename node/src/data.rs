@@ -183,7 +183,7 @@ pub struct Data {
     random: SmallRng,
     /// Reusable buffer for the store's replies, so that short replies need no allocation.
     reply: ReplyWriter,
-    /// Like `reply`, for [`route::Router::estimate_reply`].
+    /// Like `reply`, for the reads that the router executes only to estimate their cost.
     estimate_reply: RefCell<ReplyWriter>,
 }
 

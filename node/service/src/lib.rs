@@ -30,8 +30,8 @@ const IDENTITY_FILE: &str = "identity";
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
 const LOG_DAYS: usize = 7;
 
-/// Returns whether the settings file `text` is a service's. Only these have the key of
-/// [`Settings::service`].
+/// Returns whether the settings file `text` describes a gateway or monitor. Only such a file has
+/// the key `companion`, which holds [`Settings::service`].
 pub fn is_described_by(text: &str) -> bool {
     text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("companion"))
 }
@@ -61,7 +61,7 @@ impl Runner {
         })
     }
 
-    /// Runs the service that `start` returns, until the future that it returns completes.
+    /// Runs a service. `start` returns it, together with a future that completes when it must stop.
     pub fn run<S: Service, Stop: Future<Output = ()>>(
         &self,
         release: &str,
