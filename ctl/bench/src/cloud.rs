@@ -22,6 +22,8 @@ const MTU: usize = 9000;
 /// The position of the source and destination addresses in an IPv4 header. Swapping them changes no
 /// checksum.
 const ADDRESSES: std::ops::Range<usize> = 12..20;
+/// A timer that is later than this shows a pause of the machine, which must not shorten later delays.
+const LATENESS_MAX: Duration = Duration::from_micros(100);
 
 /// Where servers listen, and where clients and other servers reach them.
 #[derive(Clone, Copy, Debug)]
@@ -61,11 +63,16 @@ fn spawn_delay_line<T: 'static>(
             libc::sched_setscheduler(0, libc::SCHED_FIFO, &libc::sched_param { sched_priority: 1 })
         };
         let mut queue = VecDeque::<(Instant, T)>::new();
+        // A timer fires late, by up to 0.1 ms on an idle virtual CPU. This moving average is
+        // subtracted from the delay.
+        let mut lateness = Duration::ZERO;
         loop {
-            if wait_for_input(&file, queue.front().map(|(due, _)| *due))
-                && let Ok(item) = receive(&file)
-            {
-                queue.push_back((Instant::now() + delay, item));
+            let due = queue.front().map(|(due, _)| *due);
+            if !wait_for_input(&file, due) {
+                let late = due.map_or(lateness, |due| due.elapsed().min(LATENESS_MAX));
+                lateness = (15 * lateness + late) / 16;
+            } else if let Ok(item) = receive(&file) {
+                queue.push_back((Instant::now() + delay.saturating_sub(lateness), item));
             }
             while queue.front().is_some_and(|(due, _)| *due <= Instant::now()) {
                 let (_, item) = queue.pop_front().expect("the queue is not empty");
