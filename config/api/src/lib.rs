@@ -7,7 +7,7 @@
 //! - [`backup`]: reports about backups and disks. [`backup_job`]: the scheduled backup job.
 //! - [`history`]: the files that a host keeps of the past, and the replay that reads them.
 //! - [`crash`]: the report about a request that crashes a node.
-//! - [`start_error`]: why a node cannot start.
+//! - [`start_error`]: why a node cannot start. [`process`]: the environment that it starts in.
 //! - [`service`]: the settings and status of a gateway or monitor.
 //! - [`shutdown`]: how long a gateway keeps serving when its machine shuts down.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
@@ -25,6 +25,7 @@ pub mod format;
 pub mod history;
 pub mod last_copy;
 pub mod messages;
+pub mod process;
 pub mod receivers;
 pub mod service;
 pub mod shutdown;

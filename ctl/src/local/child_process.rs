@@ -28,6 +28,7 @@ pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
     let spawner = SPAWNER.get_or_init(start_spawner_thread);
     let parent = getpid();
     command.process_group(0);
+    api::process::tune_memcpy(&mut command);
     // SAFETY: the closure makes only async-signal-safe system calls, and allocates no memory.
     unsafe {
         command.pre_exec(move || {

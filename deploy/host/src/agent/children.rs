@@ -42,6 +42,7 @@ pub(super) fn node_command(deploy: &Dir, deployment: &Deployment) -> Command {
     let mut command = Command::new(deploy.join(&layout::release(&deployment.release)));
     command.arg("--config").arg(deploy.join(&layout::settings(&deployment.settings)));
     command.stdin(Stdio::null());
+    api::process::tune_memcpy(command.as_std_mut());
     command
 }
 
