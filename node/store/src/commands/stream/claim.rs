@@ -8,6 +8,8 @@ use crate::commands::prelude::*;
 
 /// `XAUTOCLAIM` scans up to this many pending entries for each entry that it may return.
 const ATTEMPTS_PER_ENTRY: usize = 10;
+/// The number of pending IDs that `XAUTOCLAIM` looks up at once.
+const PAGE_LEN: usize = 32;
 /// The highest `COUNT` that Redis accepts.
 const COUNT_MAX: i64 = i64::MAX / 16;
 
@@ -181,7 +183,11 @@ fn claim_from(
 ) -> Outcome {
     let (prefix, budget) = (group.pending(), editor.budget());
     let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
-    let mut cursor = editor.view().ids(editor.view().ranks_of(&prefix, start..=Id::MAX)).next();
+    // An attempt changes no other pending entry, so the IDs can be read a page at a time.
+    let page_of = |stream: Stream<'_>, ranks| Vec::from_iter(stream.ids(ranks).take(PAGE_LEN));
+    let mut page =
+        page_of(editor.view(), editor.view().ranks_of(&prefix, start..=Id::MAX)).into_iter();
+    let mut cursor = page.next();
     for _ in 0..count.saturating_mul(ATTEMPTS_PER_ENTRY) {
         let Some(id) = cursor else { break };
         match claim.try_claim(editor, group, id)? {
@@ -189,7 +195,10 @@ fn claim_from(
             Attempt::Deleted => budget.push(&mut deleted, id)?,
             Attempt::Skipped => {}
         }
-        cursor = editor.view().ids(editor.view().ranks_after(&prefix, id)).next();
+        if page.as_slice().is_empty() {
+            page = page_of(editor.view(), editor.view().ranks_after(&prefix, id)).into_iter();
+        }
+        cursor = page.next();
         if claimed.len() + deleted.len() == count {
             break;
         }

@@ -150,9 +150,10 @@ impl Section {
 
 impl Name {
     pub(super) fn and(&self, bytes: &[u8]) -> Name {
-        let mut name = self.clone();
-        name.0.extend_from_slice(bytes);
-        name
+        // `clone` would copy byte by byte.
+        let mut name = SmallVec::from_slice(&self.0);
+        name.extend_from_slice(bytes);
+        Name(name)
     }
 
     pub(super) fn and_id(&self, id: Id) -> Name {
