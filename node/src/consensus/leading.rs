@@ -8,7 +8,7 @@ use rand::RngCore;
 use rules::rule;
 
 use super::Consensus;
-use crate::log::batch::{BATCH_BYTES_MAX, Batch};
+use crate::log::batch::{BATCH_BYTES_MAX, Batch, SMALL_BATCHES_PER_BATCH};
 use crate::log::entry::{Entry, HEAD_LEN, Head};
 use crate::log::order::Order;
 use crate::wire::VALUE_BYTES_MAX;
@@ -155,7 +155,8 @@ impl Consensus {
             (count, bytes) = (count + 1, bytes + batch.bytes.len());
         }
         // Fewer, larger entries reduce the cost per command.
-        let waits_for_more = self.replica.pending_count() >= self.behaviour.window_batches
+        let small_entries_max = self.behaviour.window_batches * SMALL_BATCHES_PER_BATCH;
+        let waits_for_more = self.replica.pending_count() >= small_entries_max
             && bytes < LARGE_ENTRY_BYTES
             && (count == 0 || count == waiting.len());
         let is_due = (count > 0 || *needs_time_mark) && !waits_for_more;

@@ -12,7 +12,7 @@ use store::resp::Command;
 use self::long_writes::LongWrite;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
 use crate::exchange::{ToConsensus, UsersReply};
-use crate::log::batch::{BatchBuilder, Mode};
+use crate::log::batch::{BatchBuilder, Mode, SMALL_BATCHES_PER_BATCH};
 
 /// A batch is full once applying it takes this many [steps](store::STEP_BYTES) (units of work),
 /// about one millisecond. This bounds how long one client's pipeline can delay the others.
@@ -82,6 +82,8 @@ struct Contents {
     large_bytes: usize,
     sent_bytes: usize,
     sent_us: u64,
+    /// How much of the window the batch takes once it is sent, in small batches.
+    window_share: u64,
 }
 
 impl Contents {
@@ -198,7 +200,9 @@ impl Batches {
     }
 
     pub(super) fn check_invariants(&self, window_batches: u64) {
-        assert!(self.sent.len() as u64 <= window_batches, "the sent batches exceed the window");
+        let shares: u64 = self.sent.iter().rev().skip(1).map(|batch| batch.window_share).sum();
+        let window = window_batches * SMALL_BATCHES_PER_BATCH;
+        assert!(shares < window, "the sent batches exceed the window");
         assert!(self.sent.iter().all(|batch| !batch.requests.is_empty()), "a sent batch is empty");
     }
 
@@ -221,8 +225,10 @@ impl Batches {
         if self.should_wait_for_more() && !self.is_full() {
             return false;
         }
-        let Batches { commands, open, sent, abandon_count, .. } = self;
-        if open.requests.is_empty() || sent.len() as u64 >= behaviour.window_batches {
+        let Batches { commands, open, sent, abandon_count, bytes_max, .. } = self;
+        let shares: u64 = sent.iter().map(|batch| batch.window_share).sum();
+        if open.requests.is_empty() || shares >= behaviour.window_batches * SMALL_BATCHES_PER_BATCH
+        {
             return false;
         }
         let bytes = sent.iter().map(|sent| sent.sent_bytes).sum::<usize>() + commands.len_bytes();
@@ -230,6 +236,10 @@ impl Batches {
             return false;
         }
         (open.sent_bytes, open.sent_us) = (commands.len_bytes(), now.mono_us);
+        let times = SMALL_BATCHES_PER_BATCH as usize;
+        let is_small =
+            times * open.steps < STEPS_MAX && open.sent_bytes < LARGE_BYTES.min(*bytes_max / times);
+        open.window_share = if is_small { 1 } else { SMALL_BATCHES_PER_BATCH };
         // The next batch will probably be about the same size. Preallocate to avoid repeated
         // copying as it grows.
         let requests = Vec::with_capacity(open.requests.len());

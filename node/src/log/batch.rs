@@ -15,6 +15,9 @@ use store::{Sender, UserId};
 
 /// A batch is full at this size.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
+/// This many small batches count as one toward `window_batches`. A burst of writes arrives in
+/// several pieces, and a piece that finds the window full has to wait for a second round.
+pub const SMALL_BATCHES_PER_BATCH: u64 = 4;
 const HEADER_LEN: usize = 4 + 3 * 8 + 4;
 /// Flags a command that could grow the data set. When a disk is full, the leader and the followers
 /// all use this flag to decide which commands to reject. If they disagreed, the leader could

@@ -97,6 +97,18 @@ fn writes_between_distant_nodes_do_not_wait_for_earlier_ones() {
 }
 
 #[test]
+fn small_batches_on_a_slow_disk_count_a_quarter_toward_the_window() {
+    let mut node = TestNode::leader_with_preset("default");
+    let first = node.proposals_for(1);
+    node.advance(3_000);
+    node.accept(&first);
+    let second = node.proposals_for(20);
+    assert_eq!(sizes(&second), [1; 16]);
+    node.accept(&second);
+    assert_eq!(sizes(&node.proposals_for(0)), [4]);
+}
+
+#[test]
 fn batches_in_flight_stay_within_both_windows() {
     for (window_batches, expected_count) in [(2, 2), (256, 4)] {
         let behaviour =
