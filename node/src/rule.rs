@@ -82,6 +82,7 @@ rules::names! {
     RingKeepsMessagesWithoutSubscribers,
     SubscriptionHasPosition,
     IdlePositionAdvances,
+    OwnFrameEndsMulticast,
     ClosingUpstreamGetsNoPosition,
     SeenFramesAreNotRepeated,
     OverflowOfRingIsGap,

@@ -14,8 +14,8 @@ use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
     self, blocks, chunks, cold_start, delivery, dry_runs, early_pops, forwarding, full_disks,
-    long_requests, lossy_paths, neighbors, order, reroutes, resuming, sessions, settings,
-    shared_blocks, stalls, throttling, time, tracking, trials, upstreams, users, waiting,
+    long_requests, lossy_paths, multicasts, neighbors, order, reroutes, resuming, sessions,
+    settings, shared_blocks, stalls, throttling, time, tracking, trials, upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -138,6 +138,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         resuming::resumed_subscriber_gets_messages_published_to_zero_subscribers,
     SubscriptionHasPosition:
         resuming::resumed_subscriber_gets_messages_published_to_zero_subscribers,
+    OwnFrameEndsMulticast: multicasts::long_message_keeps_its_place_between_short_ones,
     IdlePositionAdvances: resuming::idle_subscriber_outlives_the_messages_of_other_channels,
     ClosingUpstreamGetsNoPosition: resuming::subscriber_of_a_stopping_node_keeps_its_position,
     SeenFramesAreNotRepeated: resuming::upstream_may_break_after_any_frame_of_a_message,
@@ -287,6 +288,12 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     ClientSettlesOnlyItsCommand: neighbors::reply_too_large_to_retain_does_not_affect_the_neighbor,
     ChunkIsKeptUntilAllRepliesArrive:
         shared_blocks::shared_pipelines_are_executed_once_wherever_their_upstream_breaks,
+    OwnFrameWaitsForSwitch: multicasts::reply_does_not_overtake_an_earlier_message,
+    MulticastFrameWaitsForSwitch:
+        multicasts::multicast_does_not_overtake_the_messages_before_a_join,
+    LostMulticastStopsPosition:
+        multicasts::messages_arrive_once_wherever_the_multicast_connection_breaks,
+    SlowSubscriberLeavesMulticast: multicasts::backlog_of_a_slow_subscriber_stays_on_the_node,
     HangUpVoidsPostponedChunk: neighbors::postponed_write_is_void_if_its_client_has_disconnected,
     ReadPauseIsNotATimeout: neighbors::bulk_load_after_a_long_script_survives_a_half_close,
     HangUpInStallIsInDoubt:

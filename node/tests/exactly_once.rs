@@ -16,6 +16,7 @@ pub(crate) mod long_requests;
 mod long_writes;
 pub(crate) mod lossy_paths;
 mod minority;
+pub(crate) mod multicasts;
 pub(crate) mod neighbors;
 pub(crate) mod order;
 pub(crate) mod reroutes;

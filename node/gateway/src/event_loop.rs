@@ -15,7 +15,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use gateway_core::{
-    Gateway, Introduction, Output, SHARED_UPSTREAMS_MAX, Settings, Socket, TICK_US,
+    Gateway, Introduction, MULTICASTS_MAX, Output, SHARED_UPSTREAMS_MAX, Settings, Socket, TICK_US,
 };
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
@@ -40,9 +40,9 @@ const LISTENER: Token = Token(usize::MAX);
 const EVENTS_MAX: usize = 32 << 10;
 /// Maximum number of clients accepted per iteration.
 const ACCEPTS_MAX: usize = 64;
-/// File descriptors reserved for shared upstream connections, heartbeats, rejected clients, HTTP
-/// and DNS.
-const RESERVED_FILES: usize = SHARED_UPSTREAMS_MAX + 128;
+/// File descriptors reserved for shared and multicast connections, heartbeats, rejected clients,
+/// HTTP and DNS.
+const RESERVED_FILES: usize = SHARED_UPSTREAMS_MAX + MULTICASTS_MAX + 120;
 /// The part of [`RESERVED_FILES`] that commands such as `CLIENT LIST` can use at the client limit.
 const BROADCAST_FILES: usize = 32;
 /// Number of connections that the gateway accepts beyond its client limit, just to send them an

@@ -55,6 +55,14 @@ pub const FURTHER_BYTES_MAX: usize = 256 << 10;
 )]
 pub struct SessionId(pub u128);
 
+/// Identifies a multicast connection. It is as secret as a [`SessionId`], because it lets a
+/// subscriber direct its messages to that connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct MulticastId(pub u128);
+
+/// A gateway's name for a subscriber on a multicast connection.
+pub type Token = [u8; 8];
+
 /// Identifies a chunk, so that it is executed at most once. The store executes a chunk only if its
 /// session exists and its number is higher than any that the session has seen. Numbers start at 1,
 /// and a gateway never reuses one.
@@ -144,7 +152,8 @@ impl UpstreamKind {
 
 /// A request from the gateway itself, as opposed to a client command. `MULTI`, subscriptions,
 /// `CLIENT REPLY`, `CLIENT CACHING` and command permissions do not apply to it. `Open`, `Settle`,
-/// `Resume` and `RollCall` require authentication, and can fail with an error in a [`Frame::Reply`].
+/// `Resume`, `RollCall`, `Multicast` and `Join` require authentication, and can fail with an error in
+/// a [`Frame::Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
     /// The heartbeat, sent on a dedicated connection. The reply is [`Frame::Status`].
@@ -201,6 +210,17 @@ pub enum Request {
     /// reply is [`Frame::End`], after which the node treats the socket as a new connection. It may
     /// also just close it. Requires [`Status::roster`].
     Release,
+    /// Turns this connection into a multicast connection, which then receives only
+    /// [`Frame::Multicast`]. The reply is [`Frame::End`]. Requires [`Status::roster`].
+    Multicast(MulticastId),
+    /// Moves an idle subscriber's messages and positions to a multicast connection, until its next
+    /// request, or until the node moves them back. The node marks both moves with [`Frame::Switch`].
+    Join {
+        id: MulticastId,
+        token: Token,
+    },
+    /// Has no effect of its own, and no reply. Like any request, it ends a [`Request::Join`].
+    Leave,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -307,6 +327,13 @@ pub enum Frame<'a> {
     Close,
     Status(Box<Status>),
     RollCall(Vec<GatewayReport>),
+    /// A `Message`, `Position` or `Switch` for each of these subscribers.
+    Multicast {
+        tokens: &'a [Token],
+        frame: Box<Frame<'a>>,
+    },
+    /// The subscriber's next frames are on its other connection. See [`Request::Join`].
+    Switch,
     /// A RESP error line without a frame header, sent by a server that rejects the connection.
     Rejection(&'a [u8]),
 }
@@ -325,6 +352,8 @@ pub mod kind {
     pub const CLOSE: u8 = b'C';
     pub const STATUS: u8 = b'A';
     pub const ROLL_CALL: u8 = b'G';
+    pub const MULTICAST: u8 = b'N';
+    pub const SWITCH: u8 = b'W';
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -418,6 +447,12 @@ impl<'a> Frame<'a> {
             Frame::Close => (kind::CLOSE, Vec::new(), b""),
             Frame::Status(status) => (kind::STATUS, status.encode(), b""),
             Frame::RollCall(reports) => (kind::ROLL_CALL, encode(reports), b""),
+            Frame::Multicast { tokens, frame } => {
+                let mut inner = Vec::new();
+                frame.put(&mut inner);
+                (kind::MULTICAST, inner, tokens.as_flattened())
+            }
+            Frame::Switch => (kind::SWITCH, Vec::new(), b""),
             Frame::Rejection(line) => return out.put_slice(line),
         };
         out.put_slice(&header(kind, head.len() + rest.len()));
@@ -443,6 +478,8 @@ impl<'a> Frame<'a> {
             kind::CLOSE => |_| Some(Frame::Close),
             kind::STATUS => |body| Status::decode(body).map(Frame::Status),
             kind::ROLL_CALL => |mut body| decode(&mut body).map(Frame::RollCall),
+            kind::MULTICAST => Frame::read_multicast,
+            kind::SWITCH => |_| Some(Frame::Switch),
             b'-' => return Frame::take_rejection(input),
             _ => return Err(InvalidFrame),
         };
@@ -450,6 +487,15 @@ impl<'a> Frame<'a> {
         let Some(body) = rest.split_off(..length as usize) else { return Ok(None) };
         *input = rest;
         read(body).map(Some).ok_or(InvalidFrame)
+    }
+
+    fn read_multicast(mut body: &'a [u8]) -> Option<Frame<'a>> {
+        if !matches!(*body.first()?, kind::MESSAGE | kind::POSITION | kind::SWITCH) {
+            return None;
+        }
+        let frame = Box::new(Frame::take(&mut body).ok()??);
+        let (tokens, []) = body.as_chunks() else { return None };
+        Some(Frame::Multicast { tokens, frame })
     }
 
     fn take_rejection(input: &mut &'a [u8]) -> Result<Option<Frame<'a>>, InvalidFrame> {

@@ -17,6 +17,7 @@ mod chunks;
 mod held;
 mod memory_limit;
 mod memory_pressure;
+mod multicast;
 mod postponement;
 mod queue;
 mod replies;
@@ -41,6 +42,8 @@ use chunks::UpstreamChunk;
 pub use held::{ClientRequest, HeldRequest};
 use memory_limit::ClientMemory;
 pub use memory_limit::MemoryLimit;
+use multicast::Membership;
+pub(super) use multicast::Recipients;
 use postponement::Postponement;
 pub use queue::{Exec, Queue, Watches};
 pub use replies::Stage;
@@ -96,6 +99,7 @@ pub struct Client {
     pub watches: Watches,
     /// Memory used by its subscriptions.
     pub(super) subscribed_bytes: usize,
+    multicast: Option<Membership>,
     /// Memory used by its tracked keys and prefixes.
     pub(super) tracked_bytes: usize,
     /// The pending request that was passed to [`Clients::make_exclusive`].

@@ -92,6 +92,8 @@ impl Data {
             }
             Request::Open(_)
             | Request::RollCall
+            | Request::Multicast(_)
+            | Request::Join { .. }
             | Request::Settle(_)
             | Request::SettlePart { .. }
             | Request::Resume(_)
@@ -114,6 +116,14 @@ impl Data {
                     self.clients.complete_frame(id, &frame);
                 }
             }
+            Request::Multicast(name) => {
+                self.clients.table.register_multicast(id, name);
+                if let Some(id) = self.clients.add_internal_request(id, Op::Local, 0) {
+                    self.clients.complete_frame(id, &Frame::End);
+                }
+            }
+            Request::Join { id: name, token } => self.clients.table.join_multicast(id, name, token),
+            Request::Leave => {}
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
             Request::Blocks(chunk) => {

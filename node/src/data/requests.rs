@@ -25,12 +25,16 @@ impl Data {
         if upstream.is_some_and(Client::is_ending) {
             return None;
         }
+        let is_upstream = upstream.is_some();
+        if is_upstream {
+            self.clients.table.leave_multicast(id);
+        }
         if command.name() == gateway::NAME {
             self.clients.set_time(now);
             self.handle_gateway_request(id, command);
             return None;
         }
-        if upstream.is_none() {
+        if !is_upstream {
             self.announce_direct_client(now.mono_us);
         }
         self.process(now, id, command, rule!(RejectionWaitsForCurrentUsers, true))

@@ -199,8 +199,9 @@ impl Spec {
     /// whatever its arguments, it never blocks. A read that turns out to be long ends the sharing.
     /// Slow writes qualify, because they delay all clients anyway.
     pub(crate) fn is_shareable(&self) -> bool {
-        let is_often_short =
-            self.label().has_flag("fast") || !(self.keys.is_empty() || self.runs_script);
+        let is_often_short = self.label().has_flag("fast")
+            || self.name == "scan"
+            || !(self.keys.is_empty() || self.runs_script);
         (self.is_write() || (self.is_read() && is_often_short))
             && self.blocks.is_none()
             && self.variant.is_none_or(|variant| variant.spec.is_shareable())

@@ -2,8 +2,8 @@
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{
-    Capabilities, Chunk, ChunkId, Frame, GatewayReport, NAME, Placement, Position, Request,
-    Resumption, Roster, SessionId, Status, UpstreamKind, VERSION,
+    Capabilities, Chunk, ChunkId, Frame, GatewayReport, MulticastId, NAME, Placement, Position,
+    Request, Resumption, Roster, SessionId, Status, UpstreamKind, VERSION,
 };
 
 use super::golden;
@@ -154,4 +154,21 @@ fn messages_about_the_placement_of_clients_keep_their_format() {
         frame.put(&mut bytes);
         assert_eq!(golden::hex(&bytes), hex);
     }
+}
+
+#[test]
+fn messages_for_multicast_connections_keep_their_format() {
+    let (id, token) = (MulticastId(2), [7; 8]);
+    for (request, hex) in [
+        (Request::Multicast(id), "0e02000000000000000000000000000000"),
+        (Request::Join { id, token }, "0f020000000000000000000000000000000707070707070707"),
+        (Request::Leave, "10"),
+    ] {
+        assert_eq!(golden::hex(&borsh::to_vec(&request).unwrap()), hex);
+    }
+    let multicast = Frame::Multicast { tokens: &[token], frame: Box::new(Frame::Switch) };
+    let mut bytes = Vec::new();
+    multicast.put(&mut bytes);
+    assert_eq!(golden::hex(&bytes), "4e0d00000057000000000707070707070707");
+    assert_eq!(Frame::take(&mut &bytes[..]), Ok(Some(multicast)));
 }

@@ -111,6 +111,7 @@ rare! {
     SharedTransaction: "a transaction was executed on a shared upstream connection",
     SharedPop: "a blocking pop got its element on a shared upstream connection",
     SharedRead: "a read was served on a shared upstream connection",
+    Multicast: "several subscribers got one copy of a message",
     LeftSharedChunk: "a gateway closed a shared upstream connection with a chunk in flight",
     LeftInFrame: "a gateway disconnected from a node in the middle of a frame",
     LeftInChunk: "a gateway disconnected from a node partway through a chunk's replies",

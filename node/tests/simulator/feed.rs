@@ -1,6 +1,6 @@
 //! The *feed*: a workload for gateway clients whose connections carry a lot of state. A script
 //! writes the numbers 1, 2, 3, … to a key, a stream and a channel. A caching client tracks the key,
-//! a reader blocks with `XREAD … $`, and a subscriber has overlapping patterns. Each of them
+//! a reader blocks with `XREAD … $`, and subscribers have overlapping patterns. Each of them
 //! therefore knows exactly what it must receive next.
 
 mod roles;
@@ -21,6 +21,8 @@ use super::simulation::{Event, Simulation};
 use roles::{COUNT_KEY, Role, Written, last_number};
 
 const INTERVAL_US: u64 = 60 * MS;
+/// The subscribers all use the first gateway, and are enough for a multicast connection.
+const SUBSCRIBER_COUNT: usize = 3;
 
 #[derive(Default)]
 pub struct Feed {
@@ -53,9 +55,12 @@ impl Simulation {
     /// Replaces the clients that were closed, and lets each client send its next commands.
     pub(super) fn step_feed(&mut self) {
         for role in Role::all() {
-            let is_same = |client: &Client| discriminant(&client.role) == discriminant(&role);
-            if !self.is_recovering && !self.feed.clients.values().any(is_same) {
-                let gateway = self.chance.below(self.plan.gateways as u64) as usize;
+            let is_same = |client: &&Client| discriminant(&client.role) == discriminant(&role);
+            let is_subscriber = matches!(role, Role::Subscriber { .. });
+            let count = if is_subscriber { SUBSCRIBER_COUNT } else { 1 };
+            if !self.is_recovering && self.feed.clients.values().filter(is_same).count() < count {
+                let gateways = if is_subscriber { 1 } else { self.plan.gateways };
+                let gateway = self.chance.below(gateways as u64) as usize;
                 let connection = self.dial_gateway(gateway);
                 let client = Client { role, unread: BytesMut::new(), awaited_count: 0 };
                 self.feed.clients.insert(connection, client);

@@ -1,7 +1,8 @@
 //! The state machine for one client and its upstream connection. [`Client::advance`] decides what
-//! to send, and [`Client::on_frame`] handles the node's replies. The rules are listed in `lib.rs`.
+//! to send, and [`Client::handle_frame`] handles the node's replies. The rules are listed in `lib.rs`.
 
 mod broadcasting;
+mod membership;
 mod rerouting;
 mod sending;
 mod sharing;
@@ -204,6 +205,7 @@ impl Client {
             self.choose_upstream(shared);
             self.send(shared);
             self.confirm_listing(shared);
+            self.leave_multicast_if_slow(shared);
         }
 
         let unread_bytes = shared.sockets.unsent(self.socket).len();
@@ -223,7 +225,8 @@ impl Client {
             // Never pause reading while a chunk of commands is in flight. If the connection broke,
             // we would need the nodes' cached copy of its replies, which they keep only briefly.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some() || self.is_unlisted;
-            shared.sockets.set_may_read(upstream.socket, may_read);
+            let is_held = self.awaits_multicast_since().is_some();
+            shared.sockets.set_may_read(upstream.socket, may_read && !is_held);
         }
         true
     }
@@ -281,7 +284,7 @@ impl Client {
         true
     }
 
-    pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
+    fn handle_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
         let Some(upstream) = &mut self.upstream else { return };
         let awaited = match frame {
             Frame::Reply(_) | Frame::End | Frame::RollCall(_) => upstream.awaited.pop_front(),
@@ -356,6 +359,7 @@ impl Client {
             }
             (_, Frame::Push(bytes)) => shared.sockets.send(self.socket, bytes),
             (_, Frame::Message(position, bytes)) => {
+                upstream.message_tick = Some(shared.nodes.current_tick());
                 self.state.note_position(position, 1);
                 shared.sockets.send(self.socket, bytes);
             }
@@ -510,7 +514,8 @@ impl Client {
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {
         let upstream_bytes =
             self.upstream.as_ref().map_or(0, |upstream| sockets.memory_bytes(upstream.socket));
-        let own_bytes = self.requests.memory_bytes() + self.state.memory_bytes();
+        let own_bytes =
+            self.requests.memory_bytes() + self.state.memory_bytes() + self.held_bytes();
         let broadcast_bytes = self.broadcast.as_ref().map_or(0, |it| it.memory_bytes(sockets));
         own_bytes + upstream_bytes + broadcast_bytes + sockets.memory_bytes(self.socket)
     }

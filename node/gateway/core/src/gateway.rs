@@ -10,6 +10,7 @@ use crate::broadcast::Pool;
 use crate::client::{Client, Shared};
 use crate::clients::Clients;
 use crate::events::{Condition, Event, Reason};
+use crate::multicasts::Multicasts;
 use crate::nodes::Nodes;
 use crate::sessions::Sessions;
 use crate::shared_upstreams::SharedUpstreams;
@@ -66,6 +67,7 @@ pub struct Gateway {
     shared: Shared,
     clients: Clients,
     shared_upstreams: SharedUpstreams,
+    multicasts: Multicasts,
     memory_bytes_max: usize,
 }
 
@@ -85,8 +87,8 @@ impl Gateway {
             durations_us: Vec::new(),
             shared_count: 0,
         };
-        let (clients, shared_upstreams) = Default::default();
-        Gateway { shared, clients, shared_upstreams, memory_bytes_max }
+        let (clients, shared_upstreams, multicasts) = Default::default();
+        Gateway { shared, clients, shared_upstreams, multicasts, memory_bytes_max }
     }
 
     pub fn tick(&mut self, now_us: u64) {
@@ -105,6 +107,7 @@ impl Gateway {
             }
         }
         self.shared_upstreams.tick(&mut self.clients, &mut self.shared);
+        self.multicasts.tick(&mut self.clients, &mut self.shared);
         for socket in self.clients.sockets_where(|client| client.needs_tick(&self.shared.nodes)) {
             self.change(socket, Client::tick);
         }
@@ -180,6 +183,7 @@ impl Gateway {
                 Role::Client
                 | Role::PreviousUpstream { .. }
                 | Role::IdleBroadcast
+                | Role::Multicast
                 | Role::Heartbeat,
             )
             | None => false,
@@ -231,6 +235,15 @@ impl Gateway {
                 match result {
                     Ok(()) => shared_upstreams.note_input(socket, clients, shared),
                     Err(InvalidFrame) => shared_upstreams.fail(socket, clients, shared),
+                }
+            }
+            Some(Role::Multicast) => {
+                let Gateway { shared, clients, multicasts, .. } = self;
+                let result = read_frames(shared, socket, bytes, |shared, frame| {
+                    multicasts.on_frame(socket, frame, clients, shared);
+                });
+                if result.is_err() {
+                    multicasts.fail(socket, clients, shared);
                 }
             }
             Some(Role::IdleBroadcast) => self.shared.sockets.close(socket),
@@ -300,6 +313,9 @@ impl Gateway {
             Some(Role::SharedUpstream) => {
                 self.shared_upstreams.fail(socket, &mut self.clients, &mut self.shared)
             }
+            Some(Role::Multicast) => {
+                self.multicasts.fail(socket, &mut self.clients, &mut self.shared)
+            }
             Some(Role::Heartbeat) => {
                 nodes.disconnect(socket, Condition::Unreachable(why.to_owned()), sockets);
             }
@@ -322,6 +338,7 @@ impl Gateway {
                 | Role::Broadcast { .. }
                 | Role::IdleBroadcast
                 | Role::SharedUpstream
+                | Role::Multicast
                 | Role::Heartbeat,
             )
             | None => {}
@@ -449,5 +466,6 @@ fn read_frames(
             }
         }
     });
+    shared.sockets.reserve_for_frame(socket);
     result
 }

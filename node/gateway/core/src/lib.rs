@@ -22,9 +22,10 @@
 //!    awaiting a dry run), the gateway settles the chunk immediately.
 //!
 //! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
-//! commands from many clients are batched together (`shared_upstreams.rs`). Commands such as
-//! `CLIENT LIST` go to all nodes (`broadcast.rs`), and fail if they cannot reach every client
-//! (`nodes/census.rs`). [`Gateway`] is the entry point.
+//! commands from many clients are batched together (`shared_upstreams.rs`), and many subscribers
+//! share one copy of a message (`multicasts.rs`). Commands such as `CLIENT LIST` go to all nodes
+//! (`broadcast.rs`), and fail if they cannot reach every client (`nodes/census.rs`). [`Gateway`] is
+//! the entry point.
 
 #![forbid(unsafe_code)]
 
@@ -35,6 +36,7 @@ mod clients;
 mod events;
 mod gateway;
 mod losses;
+mod multicasts;
 mod new_chunk;
 mod nodes;
 mod offers;
@@ -51,6 +53,7 @@ mod upstream;
 
 pub use events::{Condition, Event, Reason};
 pub use gateway::{Gateway, Settings, Stats};
+pub use multicasts::MULTICASTS_MAX;
 pub use nodes::TICK_US;
 pub use resp::gateway::{Frame, Introduction, Request};
 #[cfg(debug_assertions)]

@@ -503,6 +503,10 @@ impl Nodes {
     pub(crate) fn is_shareable(&self, command: Command<'_>) -> bool {
         is_listed_in(command, &self.shareable)
     }
+
+    pub(crate) fn is_shareable_read(&self, command: Command<'_>) -> bool {
+        self.is_shareable(command) && self.is_repeatable(command)
+    }
 }
 
 /// Whether `names` contains the command's name or its `command|subcommand`.

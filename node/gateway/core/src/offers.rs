@@ -28,8 +28,8 @@ pub(crate) struct Key {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// A single read. Reads are not batched with writes, because they would have to wait for the
-    /// writes' fsync.
+    /// Reads. They are not batched with writes, because they would have to wait for the writes'
+    /// fsync.
     Read,
     /// A write or transaction, and the commands pipelined after it.
     Write,
@@ -76,7 +76,8 @@ impl Offer {
         };
         let count_max = match kind {
             Kind::Write => new_chunk::further_count(requests.iter(), nodes.further_bytes_max()),
-            Kind::Read | Kind::Pop => 1,
+            Kind::Read => requests.iter().take_while(|it| nodes.is_shareable_read(*it)).count(),
+            Kind::Pop => 1,
         };
         (count <= count_max).then_some(Offer { kind, form, count, bytes })
     }

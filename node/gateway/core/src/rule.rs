@@ -32,4 +32,8 @@ rules::names! {
     LossOnAllPathsCausesNoReroute,
     PostponedClientIsRead,
     SettledSessionIsNotReused,
+    OwnFrameWaitsForSwitch,
+    MulticastFrameWaitsForSwitch,
+    LostMulticastStopsPosition,
+    SlowSubscriberLeavesMulticast,
 }

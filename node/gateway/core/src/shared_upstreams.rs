@@ -24,14 +24,15 @@ use rules::rule;
 use crate::client::Shared;
 use crate::clients::Clients;
 use crate::new_chunk::{self, Form};
+use crate::nodes::NodeKey;
 use crate::offers::{Key, Kind, REPLY_BYTES_MAX};
 use crate::sent_chunk::Delay;
 use crate::sockets::{Role, Socket};
 use crate::state::{Mode, is_error};
 
 /// Maximum number of shared connections per [`Key`]. If all are busy, commands wait for one to
-/// become free.
-const UPSTREAMS_PER_KEY_MAX: usize = 4;
+/// become free, which with network disks adds a second round to a write.
+const UPSTREAMS_PER_KEY_MAX: usize = 8;
 /// Maximum number of shared upstream connections per gateway.
 pub const SHARED_UPSTREAMS_MAX: usize = 64;
 /// Batch size limits. They are below the limits at which a node ends a chunk early.
@@ -157,7 +158,6 @@ impl SharedUpstreams {
     }
 
     fn open(&mut self, key: &Key, shared: &mut Shared) {
-        let Shared { nodes, sockets, .. } = shared;
         let is_paused = rule!(
             FailedUpstreamPausesOnlyItsKey,
             self.paused.contains_key(key),
@@ -166,34 +166,17 @@ impl SharedUpstreams {
         if self.upstreams.len() >= SHARED_UPSTREAMS_MAX || is_paused {
             return;
         }
-        let Some((_, socket)) =
-            nodes.open_upstream(Role::SharedUpstream, |node| node != key.node, sockets)
+        let Some((socket, count)) = connect(Role::SharedUpstream, key.node, &key.mode, shared)
         else {
             return;
         };
-        let Mode { credentials, db, is_resp3 } = &*key.mode;
-        let (db, protocol) = (db.to_string(), if *is_resp3 { b"3" } else { b"2" });
-        let mut handshake: Vec<Vec<&[u8]>> = Vec::new();
-        if !credentials.is_empty() {
-            handshake.push(
-                [&b"AUTH"[..]].into_iter().chain(credentials.iter().map(Vec::as_slice)).collect(),
-            );
-        }
-        handshake.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_UPSTREAM_NAME.as_bytes()]);
-        // Skip `SELECT 0`: a user without permission to run `SELECT` is always in database 0.
-        if db != "0" {
-            handshake.push(vec![b"SELECT", db.as_bytes()]);
-        }
         let upstream = SharedUpstream {
             key: key.clone(),
-            work: Work::Handshake(handshake.len()),
+            work: Work::Handshake(count),
             clients: VecDeque::new(),
-            active_at_tick: nodes.current_tick(),
+            active_at_tick: shared.nodes.current_tick(),
             bytes: 0,
         };
-        for words in handshake {
-            sockets.write(socket, |out| put_command(out, words.into_iter()));
-        }
         self.upstreams.insert(socket, upstream);
     }
 
@@ -292,6 +275,34 @@ impl SharedUpstreams {
     pub(crate) fn largest(&self) -> Option<(usize, Socket)> {
         self.upstreams.iter().map(|(socket, upstream)| (upstream.bytes, *socket)).max()
     }
+}
+
+/// Opens a connection to `node` for several clients in this `mode`. Returns its socket, and how many
+/// commands were sent to set it up.
+pub(crate) fn connect(
+    role: Role,
+    node: NodeKey,
+    mode: &Mode,
+    shared: &mut Shared,
+) -> Option<(Socket, usize)> {
+    let (_, socket) = shared.nodes.open_upstream(role, |it| it != node, &mut shared.sockets)?;
+    let Mode { credentials, db, is_resp3 } = mode;
+    let (db, protocol) = (db.to_string(), if *is_resp3 { b"3" } else { b"2" });
+    let mut handshake: Vec<Vec<&[u8]>> = Vec::new();
+    if !credentials.is_empty() {
+        handshake.push(
+            [&b"AUTH"[..]].into_iter().chain(credentials.iter().map(Vec::as_slice)).collect(),
+        );
+    }
+    handshake.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_UPSTREAM_NAME.as_bytes()]);
+    // Skip `SELECT 0`: a user without permission to run `SELECT` is always in database 0.
+    if db != "0" {
+        handshake.push(vec![b"SELECT", db.as_bytes()]);
+    }
+    for words in &handshake {
+        shared.sockets.write(socket, |out| put_command(out, words.iter().copied()));
+    }
+    Some((socket, handshake.len()))
 }
 
 impl SharedUpstream {
@@ -444,7 +455,7 @@ impl SharedUpstream {
             *is_settled |= rule!(SettledSessionIsNotReused, client.is_none());
         }
         match (client, reply) {
-            (Some(client), Some(reply)) => client.on_shared_reply(socket, reply, shared),
+            (Some(client), Some(reply)) => client.on_shared_reply(socket, reply, is_last, shared),
             (Some(client), None) => client.leave_batch(socket, false),
             (None, _) => {}
         }

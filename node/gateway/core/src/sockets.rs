@@ -11,6 +11,9 @@ use crate::events::Event;
 /// An empty buffer keeps its allocation if it held at most this many bytes.
 const KEPT_BYTES: usize = 2 << 10;
 
+/// Maximum room for a frame that has not arrived yet. The memory limit counts only received bytes.
+const RESERVED_BYTES_MAX: usize = 2 << 20;
+
 /// Identifies a connection to a client or a node. A gateway never reuses an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Socket(pub u64);
@@ -51,6 +54,7 @@ pub(crate) enum Role {
     /// A broadcast connection between two commands.
     IdleBroadcast,
     SharedUpstream,
+    Multicast,
     Heartbeat,
 }
 
@@ -61,7 +65,7 @@ impl Role {
         match self {
             Role::Client => 2,
             Role::PreviousUpstream { .. } | Role::Broadcast { .. } | Role::IdleBroadcast => 1,
-            Role::Upstream { .. } | Role::SharedUpstream | Role::Heartbeat => 0,
+            Role::Upstream { .. } | Role::SharedUpstream | Role::Multicast | Role::Heartbeat => 0,
         }
     }
 }
@@ -204,6 +208,16 @@ impl Sockets {
     pub(crate) fn swap_unread(&mut self, socket: Socket, unread: &mut Buffer) {
         if let Some(connection) = self.open.get_mut(&socket) {
             std::mem::swap(&mut connection.unread, unread);
+        }
+    }
+
+    /// Allocates room for the frame whose start is buffered, so that a long reply is not copied each
+    /// time that its buffer grows.
+    pub(crate) fn reserve_for_frame(&mut self, socket: Socket) {
+        let Some(Connection { unread, .. }) = self.open.get_mut(&socket) else { return };
+        if let Some(frame_bytes) = resp::gateway::frame_bytes(&unread.bytes) {
+            let wanted_bytes = frame_bytes.min(RESERVED_BYTES_MAX);
+            unread.bytes.reserve(wanted_bytes.saturating_sub(unread.bytes.len()));
         }
     }
 

@@ -376,6 +376,11 @@ impl State {
         self.is_subscriber() || self.has_cache()
     }
 
+    /// Whether this is a subscriber that can be resumed, and gets no pushes other than messages.
+    pub(crate) fn expects_only_messages(&self) -> bool {
+        self.is_subscriber() && self.can_reroute() && !self.is_tracking()
+    }
+
     /// Whether the client redirects its `CLIENT TRACKING` invalidations to another connection, or
     /// can be the target of such a redirect.
     pub(crate) fn takes_part_in_redirect(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use resp::Command;
-use resp::gateway::{Request, SessionId, put_command};
+use resp::gateway::{Frame, Request, SessionId, put_command};
 use rules::rule;
 
 use crate::new_chunk::Form;
@@ -29,6 +29,45 @@ pub(crate) struct Upstream {
     /// Whether the connection will be inside `MULTI` after all commands sent so far, assuming that
     /// they succeed.
     pub(crate) is_in_multi: bool,
+    /// The tick at which a Pub/Sub message last arrived.
+    pub(crate) message_tick: Option<u64>,
+    pub(crate) membership: Option<Membership>,
+}
+
+/// A subscriber's use of a multicast connection (`client/membership.rs`).
+#[derive(Debug)]
+pub(crate) struct Membership {
+    pub(crate) multicast: Socket,
+    pub(crate) stage: Stage,
+    /// The frames from the connection whose turn is next.
+    pub(crate) held: Vec<u8>,
+    pub(crate) held_since_tick: u64,
+    /// Whether the gateway has sent [`Request::Leave`].
+    pub(crate) is_leaving: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// It is still the turn of the subscriber's own connection.
+    Joining,
+    /// It is the multicast connection's turn.
+    Joined,
+    /// The multicast connection has broken, so the subscriber must resume.
+    Lost { at_tick: u64 },
+}
+
+impl Membership {
+    pub(crate) fn new(multicast: Socket) -> Membership {
+        let (stage, held) = (Stage::Joining, Vec::new());
+        Membership { multicast, stage, held, held_since_tick: 0, is_leaving: false }
+    }
+
+    pub(crate) fn hold(&mut self, frame: &Frame<'_>, nodes: &Nodes) {
+        if self.held.is_empty() {
+            self.held_since_tick = nodes.current_tick();
+        }
+        frame.put(&mut self.held);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +98,8 @@ impl Upstream {
             has_state: false,
             input_tick: None,
             is_in_multi: false,
+            message_tick: None,
+            membership: None,
         }
     }
 
@@ -97,6 +138,7 @@ impl Upstream {
     pub(crate) fn release(&self, nodes: &Nodes, sockets: &mut Sockets) {
         let is_idle = self.input_tick.is_some()
             && self.awaited.is_empty()
+            && self.membership.is_none()
             && sockets.memory_bytes(self.socket) == 0;
         if is_idle && nodes.has_roster(self.node) {
             sockets.release(self.socket);

@@ -26,6 +26,11 @@ fn frame_is_read_only_when_it_is_complete() {
         })),
         Frame::Status(Box::new(Status { roster: Some(Roster::default()), ..Status::default() })),
         Frame::RollCall(vec![GatewayReport::default()]),
+        Frame::Multicast {
+            tokens: &[[1; 8], [2; 8]],
+            frame: Frame::Message(position, b"a").into(),
+        },
+        Frame::Switch,
         Frame::Rejection(b"-ERR no\r\n"),
     ] {
         let mut bytes = Vec::new();

@@ -1,8 +1,11 @@
 //! The open connections by ID, and their memory usage. Components that only send messages to
 //! clients or disconnect them need nothing but this table. It cannot add or complete requests.
 
+use std::collections::BTreeMap;
+
 use rustc_hash::FxHashMap;
 use store::commands::ConnectionState;
+use store::resp::gateway::MulticastId;
 
 use super::memory_limit::MemoryLimit;
 use super::memory_pressure::MemoryPressure;
@@ -14,6 +17,8 @@ pub struct ClientTable {
     next_id: u64,
     /// Connections with new bytes to send.
     dirty: Vec<ClientId>,
+    /// The multicast connections (`multicast.rs`). Some of them may have closed.
+    pub(super) multicasts: BTreeMap<MulticastId, ClientId>,
     pub memory: MemoryLimit,
     pub(super) pressure: MemoryPressure,
     /// Monotonic time of the latest call into the data thread.

@@ -12,7 +12,7 @@ use store::resp::gateway::{Frame, Position};
 
 use super::{PubSub, change_of, check_size, missed};
 use crate::data::batching::{Batches, UpdateCause};
-use crate::data::clients::{ClientId, ClientTable, Clients, RequestId, Resume, Stage};
+use crate::data::clients::{ClientId, ClientTable, Clients, Recipients, RequestId, Resume, Stage};
 
 /// Interval between position updates to a subscriber, provided the log has advanced.
 const POSITION_US: u64 = 1_000_000;
@@ -129,6 +129,10 @@ impl PubSub {
         if rule!(ClosingUpstreamGetsNoPosition, !clients.admit_push(id, POSITION_BYTES)) {
             return clients.close_upstream(id);
         }
-        clients.send_frame(id, &Frame::Position(self.ring.end()));
+        let (frame, mut recipients) = (Frame::Position(self.ring.end()), Recipients::default());
+        match clients.add_recipient(&mut recipients, id, POSITION_BYTES) {
+            true => clients.multicast(recipients, &frame),
+            false => clients.send_frame(id, &frame),
+        }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use store::resp::gateway::Position;
+use store::resp::gateway::{Frame, Position};
 use store::resp::{Protocol, ReplyWriter};
 use store::{Publication, Topic};
 
-use crate::data::clients::{ClientId, ClientTable};
+use crate::data::clients::{ClientId, ClientTable, Recipients};
 use crate::data::name_index::NameIndex;
 
 /// One index each for channels, patterns and shard channels.
@@ -58,18 +58,28 @@ impl Subscribers {
                 Some(pattern) => self.of(Topic::Pattern).clients_of(pattern),
                 None => self.of(*topic).clients_of(channel),
             };
-            let (mut in_resp2, mut in_resp3) = (None, None);
+            let len_bytes = channel.len() + payload.len();
+            // The encoded message and its multicast recipients, for RESP2 and for RESP3.
+            let mut encodings = [None, None];
             for id in ids {
-                if !clients.admit_push(id, channel.len() + payload.len()) {
+                if !clients.admit_push(id, len_bytes) {
                     continue;
                 }
                 let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
-                let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
-                let bytes = bytes.get_or_insert_with(|| {
-                    clients.memory.share(encode(*topic, pattern, channel, payload, protocol))
+                let encoding = &mut encodings[usize::from(protocol == Protocol::Resp3)];
+                let (bytes, recipients) = encoding.get_or_insert_with(|| {
+                    let bytes = encode(*topic, pattern, channel, payload, protocol);
+                    (clients.memory.share(bytes), Recipients::default())
                 });
-                clients.send_shared(id, position, bytes);
+                if position.is_none() || !clients.add_recipient(recipients, id, len_bytes) {
+                    clients.send_shared(id, position, bytes);
+                }
                 count += 1;
+            }
+            for ((bytes, recipients), position) in
+                encodings.into_iter().filter_map(|encoding| encoding.zip(position))
+            {
+                clients.multicast(recipients, &Frame::Message(position, bytes.as_slice()));
             }
         }
         count

@@ -37,6 +37,8 @@ pub(crate) struct Rig {
     pub(crate) breaks: Vec<Break>,
     /// The index of a node whose traffic to and from the gateway is held back.
     pub(crate) stalled: Option<usize>,
+    /// The upstream connections on which the node's output is held back.
+    pub(crate) delayed: Vec<Socket>,
     /// The bytes that the client has received.
     pub(crate) received: Vec<u8>,
     pub(crate) is_closed: bool,
@@ -47,6 +49,7 @@ pub(crate) struct Rig {
     pub(crate) workers: BTreeMap<Socket, Vec<u8>>,
     /// Whether the client has closed its connection without the gateway having read the EOF yet.
     has_unread_eof: bool,
+    client_reads: bool,
     gateway: Gateway,
     client: Socket,
     neighbor: Socket,
@@ -80,6 +83,8 @@ impl Rig {
             leader,
             breaks: Vec::new(),
             stalled: None,
+            delayed: Vec::new(),
+            client_reads: true,
             received: Vec::new(),
             is_closed: false,
             settled_count: 0,
@@ -146,11 +151,7 @@ impl Rig {
         self.send_as(self.neighbor, neighbor_lines);
         self.send(own);
         self.process_outputs();
-        let upstreams = self.wires.iter().filter(|(_, wire)| !wire.is_heartbeat);
-        let oldest = *upstreams
-            .map(|(socket, _)| socket)
-            .next()
-            .expect("the client has an upstream connection");
+        let oldest = self.upstreams()[0];
         self.gateway.on_error(self.now_us(), oldest, "reset");
         // The new connection is slow, and the neighbor writes again in the meantime.
         self.process_outputs();
@@ -189,11 +190,15 @@ impl Rig {
 
     /// Waits one second, which is long enough for a reroute. Returns what the client has received.
     pub(crate) fn replies(&mut self) -> String {
-        let end_us = self.now_us() + 10 * TICK_US;
+        self.run_ticks(10);
+        as_text(std::mem::take(&mut self.received))
+    }
+
+    pub(crate) fn run_ticks(&mut self, count: u64) {
+        let end_us = self.now_us() + count * TICK_US;
         while self.now_us() < end_us {
             self.step();
         }
-        as_text(std::mem::take(&mut self.received))
     }
 
     /// Runs until the client has received this many bytes and the rig is idle, for at most
@@ -228,6 +233,27 @@ impl Rig {
     /// Returns the node index of every upstream connection, whether dedicated or shared.
     pub(crate) fn upstream_nodes(&self) -> Vec<usize> {
         self.wires.values().filter(|wire| !wire.is_heartbeat).map(|wire| wire.index).collect()
+    }
+
+    /// Returns the upstream connections, oldest first.
+    pub(crate) fn upstreams(&self) -> Vec<Socket> {
+        let upstreams = self.wires.iter().filter(|(_, wire)| !wire.is_heartbeat);
+        upstreams.map(|(socket, _)| *socket).collect()
+    }
+
+    /// Closes an upstream connection on its node, as `CLIENT KILL` does.
+    pub(crate) fn kill(&mut self, upstream: Socket) {
+        let Wire { index, id, .. } = self.wires[&upstream];
+        self.cluster.nodes[index].data.clients.table.dismiss_now(id);
+    }
+
+    pub(crate) fn set_client_reads(&mut self, reads: bool) {
+        self.client_reads = reads;
+        self.write(self.client);
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.gateway.stats().memory_bytes
     }
 
     pub(crate) fn hang_up(&mut self) {
@@ -328,6 +354,9 @@ impl Rig {
     }
 
     fn write(&mut self, socket: Socket) {
+        if socket == self.client && !self.client_reads {
+            return;
+        }
         let mut bytes = self.gateway.unsent(socket).to_vec();
         self.gateway.on_sent(socket, bytes.len());
         if socket == self.client {
@@ -354,6 +383,9 @@ impl Rig {
         if is_closed_by_gateway {
             data.close(id);
             self.wires.remove(&socket);
+            return false;
+        }
+        if self.delayed.contains(&socket) || !self.gateway.may_read(socket) {
             return false;
         }
         let client = data.clients.table.get_mut(id).expect("the client is connected");

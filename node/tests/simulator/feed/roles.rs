@@ -66,6 +66,8 @@ impl Role {
             Role::Subscriber { subscribed_at: None, .. } => {
                 &["SUBSCRIBE feed:news", "PSUBSCRIBE feed:*", "PSUBSCRIBE feed:n*"]
             }
+            // A request moves a subscriber off its multicast connection.
+            Role::Subscriber { .. } if written.sent_count % 16 == 15 => &["PING"],
             Role::Reader { .. } => {
                 *self = Role::Reader { sent_at: written.acknowledged, blocked_at: None };
                 &["XREAD COUNT 1 BLOCK 0 STREAMS feed:stream $"]
@@ -92,6 +94,7 @@ impl Role {
             (Role::Subscriber { subscribed_at, .. }, [_, _, Reply::Integer(count)]) => {
                 *subscribed_at = (*count as usize == NAME_COUNT).then_some(written.sent_count);
             }
+            (Role::Subscriber { .. }, [Reply::Bulk(kind), _]) if kind == "pong" => {}
             (Role::Subscriber { subscribed_at: None, .. }, _) => return Ok(false),
             (Role::Subscriber { subscribed_at: Some(at), last }, [_, Reply::Bulk(name), ..]) => {
                 let number = last_number(reply);

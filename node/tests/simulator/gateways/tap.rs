@@ -82,6 +82,7 @@ impl Tap {
                     let is_inside = resumption.seen_count == 2;
                     coverage.add(Rare::ResumedInsideMessage, is_inside.into());
                 }
+                (Frame::Multicast { tokens: [_, _, ..], .. }, _) => coverage.count(Rare::Multicast),
                 (Frame::Close, _) => panic!("a node forbade rerouting a client"),
                 _ => {}
             }

@@ -58,6 +58,9 @@ impl Client {
     /// Whether this client must be rerouted even though its node is still serving.
     fn must_leave_serving_node(&self, nodes: &Nodes) -> bool {
         let Some(upstream) = &self.upstream else { return false };
+        if self.must_replace_multicast(nodes) {
+            return true;
+        }
         // Both connections of a `CLIENT TRACKING … REDIRECT` must use the same node, and new
         // connections go to the preferred node.
         if upstream.has_better_node(nodes) && self.state.takes_part_in_redirect() {

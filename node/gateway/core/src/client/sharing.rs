@@ -105,12 +105,24 @@ impl Client {
         self.chunk = chunk.map(|id| SentChunk::shared(id, indexes));
     }
 
-    pub(crate) fn on_shared_reply(&mut self, upstream: Socket, reply: &[u8], shared: &mut Shared) {
+    /// Forwards a reply from the shared connection `upstream`. `is_last` is false if the batch has
+    /// more commands of this client.
+    pub(crate) fn on_shared_reply(
+        &mut self,
+        upstream: Socket,
+        reply: &[u8],
+        is_last: bool,
+        shared: &mut Shared,
+    ) {
         if reply.len() > REPLY_BYTES_MAX {
             self.stop_sharing(shared);
         }
         if self.chunk.is_none() {
-            return self.forward_reply(reply, shared);
+            self.forward_reply(reply, shared);
+            if !is_last {
+                self.sharing = Sharing::InBatch(upstream);
+            }
+            return;
         }
         self.on_executed(reply, shared);
         self.chunk
@@ -124,9 +136,7 @@ impl Client {
     /// oldest command. If that command is a read, the client is barred from shared connections for
     /// a while, because repeating a slow read would cut every batch short.
     pub(crate) fn note_chunk_ended_early(&mut self, shared: &Shared) {
-        let is_read =
-            |command| shared.nodes.is_shareable(command) && shared.nodes.is_repeatable(command);
-        if self.requests.get(0).is_some_and(is_read) {
+        if self.requests.get(0).is_some_and(|it| shared.nodes.is_shareable_read(it)) {
             self.stop_sharing(shared);
         }
     }

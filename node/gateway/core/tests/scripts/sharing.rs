@@ -237,6 +237,19 @@ fn read_in_pair(harness: &mut Harness, user: &str) {
 }
 
 #[test]
+fn pipelined_reads_share_a_batch_and_are_sent_once() {
+    let mut group = ClientGroup::with_blocks("GET k");
+    group.send_all("GET a; GET b");
+    assert_eq!(group.sent_on_shared(), ["GET a; GET b"; 3].join("; "));
+    group.harness.reply(group.shared, &[Reply(b"1")]);
+    assert_eq!(group.replies(), ["1", "", ""]);
+    assert_eq!(group.sent_on_own(), [""; 3]);
+    group.harness.reply(group.shared, &[Reply(b"2"), Reply(b"3"), Close]);
+    assert_eq!(group.replies(), ["2", "3", ""]);
+    assert_eq!(group.sent_on_own(), ["", "GET b", "GET a; GET b"]);
+}
+
+#[test]
 fn read_with_a_large_reply_is_retried_on_its_own_upstream() {
     let mut group = ClientGroup::new("GET k");
     group.send_all("GET k");
@@ -287,6 +300,7 @@ fn only_short_complete_pipelines_that_start_with_a_write_are_shared() {
         ("MULTI; INCR n", "", ""),
         ("MULTI; PING; EXEC", "", ""),
         ("GET n; INCR n", "", ""),
+        ("GET n; MULTI", "", ""),
         ("INCR n; SELECT 1", "", ""),
         ("INCR n; BLPOP q 0", "", ""),
         (long.as_str(), "", ""),
