@@ -19,7 +19,7 @@
 //! - Clients that cache replies are notified when their keys change (`tracking.rs`).
 //! - A gateway's write and the commands that follow it form one numbered log command, a *chunk*
 //!   (`route/chunk_plan.rs`).
-//! - A chunk that changes nothing can be answered like a read (`trials.rs`).
+//! - A chunk that changes nothing can be answered like a read (`speculation.rs`).
 //! - Long reads and dry runs of long writes run on copies of the store (`tasks.rs`).
 //! - Operators change users through the log (`users.rs`).
 //! - Gateways interleave their own requests with their clients' commands (`gateway.rs`).
@@ -48,11 +48,11 @@ mod reply_cache;
 mod requests;
 mod roll_call;
 mod route;
+mod speculation;
 mod standalone;
 mod tasks;
 mod tracking;
 mod transactions;
-mod trials;
 mod users;
 mod write_logging;
 

@@ -15,7 +15,8 @@ use crate::exactly_once::tracking::caches;
 use crate::exactly_once::{
     self, blocks, chunks, cold_start, delivery, dry_runs, early_pops, forwarding, full_disks,
     long_requests, lossy_paths, multicasts, neighbors, order, reroutes, resuming, sessions,
-    settings, shared_blocks, stalls, throttling, time, tracking, trials, upstreams, users, waiting,
+    settings, shared_blocks, speculation, stalls, throttling, time, tracking, upstreams, users,
+    waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -129,7 +130,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     EarlyPopFollowsOnlyPushes: early_pops::client_stays_blocked_if_the_key_gets_another_type,
     EarlyPopNeedsList: early_pops::client_stays_blocked_if_the_key_gets_another_type,
     LongReadEndsSharedUpstream: neighbors::long_read_does_not_delay_the_neighbor,
-    TrialEndsAtFirstEffect: trials::write_with_an_effect_enters_the_log,
+    SpeculationEndsAtFirstEffect: speculation::write_with_an_effect_enters_the_log,
     NewPopYieldsToOlderWaiters: waiting::pop_after_its_own_push_does_not_overtake_a_waiting_client,
     RemainingElementWakesNextWaiter:
         waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,
@@ -139,6 +140,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     SubscriptionHasPosition:
         resuming::resumed_subscriber_gets_messages_published_to_zero_subscribers,
     OwnFrameEndsMulticast: multicasts::long_message_keeps_its_place_between_short_ones,
+    MulticastWaitsForAcknowledgment: multicasts::burst_for_a_slow_subscriber_stays_on_the_node,
     IdlePositionAdvances: resuming::idle_subscriber_outlives_the_messages_of_other_channels,
     ClosingUpstreamGetsNoPosition: resuming::subscriber_of_a_stopping_node_keeps_its_position,
     SeenFramesAreNotRepeated: resuming::upstream_may_break_after_any_frame_of_a_message,

@@ -221,6 +221,11 @@ pub enum Request {
     },
     /// Has no effect of its own, and no reply. Like any request, it ends a [`Request::Join`].
     Leave,
+    /// Sent on a multicast connection, after the gateway has received messages of this total length.
+    /// There is no reply.
+    Acknowledge {
+        bytes: u32,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -91,7 +91,7 @@ pub struct Client {
     /// Random seed of the long write that ended the previous chunk. The next chunk starts with that
     /// write, and reuses the seed.
     pub(super) next_chunk_seed: Option<u64>,
-    /// The number of its latest chunks, in a row, that had no effect (`data/trials.rs`).
+    /// The number of its latest chunks, in a row, that had no effect (`data/speculation.rs`).
     pub(super) idle_chunk_count: u8,
     replies: ReplyQueue,
     /// The commands queued since `MULTI`. `None` outside a transaction.
@@ -99,7 +99,10 @@ pub struct Client {
     pub watches: Watches,
     /// Memory used by its subscriptions.
     pub(super) subscribed_bytes: usize,
+    /// The multicast connection that this subscriber has joined.
     multicast: Option<Membership>,
+    /// On a multicast connection, the length of the messages that the gateway has not acknowledged.
+    unacknowledged_bytes: usize,
     /// Memory used by its tracked keys and prefixes.
     pub(super) tracked_bytes: usize,
     /// The pending request that was passed to [`Clients::make_exclusive`].

@@ -13,7 +13,7 @@ use super::Data;
 use super::background::TaskKind;
 use super::clients::{ClientId, ClientRequest, OwnedCommand, REQUEST_BYTES};
 use super::reads::{Wait, WaitingRead};
-use super::trials::is_trial;
+use super::speculation::is_speculative;
 use crate::log::batch::Mode;
 use store::activity::CallLog;
 use store::resp::{Args, Reply, ReplyWriter, longer_than};
@@ -120,8 +120,13 @@ impl Data {
     /// steps (units of work), including the cost of the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
         let reading = self.new_read_context(read.clock_ms);
-        if self.clients.table.get(read.id.client_id).is_some_and(|client| is_trial(read, client)) {
-            return Ok(self.run_trial(read, reading));
+        if self
+            .clients
+            .table
+            .get(read.id.client_id)
+            .is_some_and(|client| is_speculative(read, client))
+        {
+            return Ok(self.speculate(read, reading));
         }
         let Some(call) = read.command().map(OwnedCommand::call) else {
             self.users.end_barrier(&mut self.clients, read.id, None);

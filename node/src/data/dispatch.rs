@@ -154,7 +154,7 @@ impl Data {
                 let command = call.map(Call::into_owned);
                 self.reads.add(id, command.map_or(ClientRequest::Barrier, ClientRequest::Command));
             }
-            Route::TrialOfBlocks => {
+            Route::SpeculativeBlocks => {
                 clients.set_stage(id, Stage::Read, 0);
                 self.reads.add(id, ClientRequest::Blocks);
             }

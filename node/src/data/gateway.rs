@@ -124,6 +124,9 @@ impl Data {
             }
             Request::Join { id: name, token } => self.clients.table.join_multicast(id, name, token),
             Request::Leave => {}
+            Request::Acknowledge { bytes } => {
+                self.clients.table.acknowledge_multicast(id, bytes as usize)
+            }
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
             Request::Blocks(chunk) => {

@@ -54,7 +54,7 @@ impl Data {
             Err(reason) => reason,
             // The read is routable, so it is still waiting either because the leader did not
             // confirm it in time, or because the batch was full and it was not retried.
-            Ok(Route::Read(_) | Route::TrialOfBlocks) => {
+            Ok(Route::Read(_) | Route::SpeculativeBlocks) => {
                 match unconfirmed_hold_reason(held.id, client) {
                     Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
                     reason => reason,

@@ -24,8 +24,8 @@ use super::hold::Hold;
 use super::pubsub::change_of;
 use crate::exchange::ConsensusStatus;
 
-/// It takes this many chunks in a row without any effect to start a trial (`trials.rs`). One that
-/// fails delays its write by a round trip, and copies the string that it changes.
+/// After this many chunks in a row without any effect, the node speculates (`speculation.rs`). If it
+/// is wrong, that delays its write by a round trip, and copies the string that it changes.
 const IDLE_CHUNKS_MIN: u8 = 16;
 
 pub(super) enum Route<'a> {
@@ -46,8 +46,8 @@ pub(super) enum Route<'a> {
     /// The chunk joins the open batch. Its `head` is the whole log command.
     Blocks(ChunkPlan),
     DeclineChunk,
-    /// The chunk is confirmed like a read, for a trial (`trials.rs`).
-    TrialOfBlocks,
+    /// The chunk is confirmed like a read, to speculate on it (`speculation.rs`).
+    SpeculativeBlocks,
     /// The read joins the open batch, so that it sees the earlier writes on its connection.
     ReadInBatch {
         call: Call<'a>,
@@ -55,8 +55,8 @@ pub(super) enum Route<'a> {
         reply_bytes: usize,
     },
     /// The read is confirmed by the leader, and then served from the store. `None` stands for a
-    /// barrier (`users.rs`). A write takes this route to check its keys, or for a trial
-    /// (`trials.rs`).
+    /// barrier (`users.rs`). A write takes this route to check its keys, or to speculate
+    /// (`speculation.rs`).
     Read(Option<Call<'a>>),
     Subscription(Call<'a>, SubscriptionChange),
     /// The request to open a session or settle a chunk joins the open batch, even if memory or
@@ -120,7 +120,7 @@ impl Router<'_> {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
                 Ok(match self.plan_blocks(id, client) {
-                    Some(_) if self.deserves_trial(id, client) => Route::TrialOfBlocks,
+                    Some(_) if self.should_speculate(id, client) => Route::SpeculativeBlocks,
                     Some(plan) => Route::Blocks(plan),
                     None => Route::DeclineChunk,
                 })
@@ -163,7 +163,7 @@ impl Router<'_> {
                 self.check_write(id, client, call.len_bytes())?;
                 let is_short = call.len_bytes() <= LARGE_BYTES;
                 Ok(match self.route_write(id, client, call) {
-                    Route::Write { .. } if is_short && self.deserves_trial(id, client) => {
+                    Route::Write { .. } if is_short && self.should_speculate(id, client) => {
                         Route::Read(Some(call))
                     }
                     route => route,
@@ -173,8 +173,8 @@ impl Router<'_> {
         }
     }
 
-    /// Whether a write that could join the open batch should get a trial instead.
-    fn deserves_trial(&self, id: RequestId, client: &Client) -> bool {
+    /// Whether a write that could join the open batch should run speculatively instead.
+    fn should_speculate(&self, id: RequestId, client: &Client) -> bool {
         client.idle_chunk_count >= IDLE_CHUNKS_MIN
             && client.chunk_of(id.sequence).is_some_and(|chunk| self.store.accepts_chunk(chunk.id))
             && client.is_first(id.sequence)

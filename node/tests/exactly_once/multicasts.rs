@@ -16,13 +16,19 @@ struct Subscribers {
 
 impl Subscribers {
     fn new() -> Subscribers {
+        Subscribers::after("SUBSCRIBE news")
+    }
+
+    fn after(lines: &str) -> Subscribers {
         let mut rig = Rig::new();
         let own = rig.upstreams()[0];
-        rig.add_worker("SUBSCRIBE news");
-        rig.add_worker("SUBSCRIBE news");
-        rig.ask("SUBSCRIBE news");
+        rig.add_worker(lines);
+        rig.add_worker(lines);
+        rig.send(lines);
+        rig.run_ticks(3);
         assert_eq!(rig.ask_directly("PUBLISH news 0"), ":3");
-        assert_eq!(rig.replies(), messages(&["0"]));
+        rig.run_ticks(3);
+        rig.received.clear();
         rig.workers.values_mut().for_each(Vec::clear);
         let [_, _, _, multicast] = rig.upstreams()[..] else { panic!("no multicast connection") };
         Subscribers { rig, own, multicast }
@@ -56,6 +62,12 @@ fn message_for_three_subscribers_uses_only_the_multicast_connection() {
     subscribers.rig.delayed = subscribers.rig.upstreams()[..3].to_vec();
     assert_eq!(subscribers.rig.ask_directly("PUBLISH news 1; PUBLISH news 2"), ":3 :3");
     subscribers.assert_all_receive(&["1", "2"]);
+    // Acknowledgments keep it in use.
+    let payload = "v".repeat(10_000);
+    for _ in 0..3 {
+        subscribers.publish(&[payload.as_str(); 30]);
+        subscribers.assert_all_receive(&[payload.as_str(); 30]);
+    }
 }
 
 #[test]
@@ -142,4 +154,29 @@ pub(crate) fn backlog_of_a_slow_subscriber_stays_on_the_node() {
     assert!(subscribers.rig.memory_bytes() < 3 << 19);
     subscribers.rig.set_client_reads(true);
     subscribers.assert_all_receive(&[payload.as_str(); 300]);
+}
+
+#[test]
+pub(crate) fn burst_for_a_slow_subscriber_stays_on_the_node() {
+    let (mut subscribers, payload) = (Subscribers::new(), "v".repeat(10_000));
+    subscribers.rig.set_client_reads(false);
+    subscribers.rig.delayed = vec![subscribers.own];
+    subscribers.publish(&[payload.as_str(); 300]);
+    subscribers.rig.step();
+    assert!(subscribers.rig.memory_bytes() < 1 << 20);
+    subscribers.rig.delayed.clear();
+    subscribers.rig.set_client_reads(true);
+    subscribers.assert_all_receive(&[payload.as_str(); 300]);
+}
+
+#[test]
+fn redirected_invalidation_reaches_a_subscriber_that_has_joined() {
+    let mut subscribers = Subscribers::after("HELLO 3; SUBSCRIBE news");
+    let rig = &mut subscribers.rig;
+    let (target, tracker) = (rig.client_id(subscribers.own), rig.cluster.client(rig.leader));
+    let lines = format!("CLIENT TRACKING ON REDIRECT {}; GET k", target.0);
+    rig.cluster.ask(rig.leader, tracker, &lines);
+    rig.ask_directly("SET k 1");
+    rig.run_ticks(1);
+    assert!(String::from_utf8_lossy(&rig.received).contains("invalidate"));
 }

@@ -163,6 +163,7 @@ fn messages_for_multicast_connections_keep_their_format() {
         (Request::Multicast(id), "0e02000000000000000000000000000000"),
         (Request::Join { id, token }, "0f020000000000000000000000000000000707070707070707"),
         (Request::Leave, "10"),
+        (Request::Acknowledge { bytes: 3 }, "1103000000"),
     ] {
         assert_eq!(golden::hex(&borsh::to_vec(&request).unwrap()), hex);
     }

@@ -21,6 +21,8 @@ use crate::state::{Mode, is_error};
 const SUBSCRIBERS_MIN: usize = 3;
 /// Maximum number of multicast connections per gateway.
 pub const MULTICASTS_MAX: usize = 8;
+/// Messages are acknowledged once they have this total length.
+const ACKNOWLEDGED_BYTES_MIN: u32 = 64 << 10;
 /// A connection is closed if it receives nothing for this many ticks, while it has no subscribers or
 /// one of them is waiting for it.
 const SILENT_TICKS: u64 = 10;
@@ -49,6 +51,7 @@ struct Connection {
     awaited_count: usize,
     /// When the connection was opened or last received a frame.
     active_at_tick: u64,
+    unacknowledged_bytes: u32,
 }
 
 impl Multicasts {
@@ -101,8 +104,16 @@ impl Multicasts {
         let id = MulticastId(shared.sessions.new_id().0);
         shared.sockets.write(socket, |out| Request::Multicast(id).put(out));
         let active_at_tick = shared.nodes.current_tick();
-        self.connections
-            .insert(socket, Connection { group, id, awaited_count: count + 1, active_at_tick });
+        self.connections.insert(
+            socket,
+            Connection {
+                group,
+                id,
+                awaited_count: count + 1,
+                active_at_tick,
+                unacknowledged_bytes: 0,
+            },
+        );
     }
 
     pub(crate) fn on_frame(
@@ -121,6 +132,13 @@ impl Multicasts {
                 self.admit_subscribers(clients, shared);
             }
             (0, Frame::Multicast { tokens, frame }) => {
+                if let Frame::Message(_, bytes) = *frame {
+                    connection.unacknowledged_bytes += bytes.len() as u32;
+                }
+                if connection.unacknowledged_bytes >= ACKNOWLEDGED_BYTES_MIN {
+                    let bytes = std::mem::take(&mut connection.unacknowledged_bytes);
+                    shared.sockets.write(socket, |out| Request::Acknowledge { bytes }.put(out));
+                }
                 for token in tokens {
                     // A token names an upstream connection, so it ends when its client is rerouted.
                     let upstream = Socket(u64::from_le_bytes(*token));

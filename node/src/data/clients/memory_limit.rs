@@ -158,6 +158,7 @@ impl ClientTable {
 
     /// Sends push data. Returns false if [`ClientTable::admit_push`] rejects it.
     pub(in crate::data) fn send_push(&mut self, id: ClientId, bytes: &[u8]) -> bool {
+        self.leave_multicast(id);
         self.admit_push(id, bytes.len())
             && self.change(id, |client| client.queue_push(bytes)).is_some()
     }

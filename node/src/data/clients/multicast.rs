@@ -2,9 +2,9 @@
 //! subscribers that have joined it. This saves a system call per subscriber on both sides.
 //!
 //! A subscriber's frames travel on one connection at a time, and [`Frame::Switch`] is the last one
-//! on the old connection, so the gateway can restore their order. Any request from the subscriber
-//! moves it back to its own connection. If the multicast connection breaks, the gateway resumes its
-//! subscribers from their positions, as after any other broken connection.
+//! on the old connection, so the gateway can restore their order. Any request or other push moves
+//! the subscriber back to its own connection. If the multicast connection breaks, the gateway resumes
+//! its subscribers from their positions, as after any other broken connection.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,13 @@ use store::resp::gateway::{Frame, MulticastId, Token};
 
 use super::{ClientId, ClientTable};
 
-/// A longer message goes to each subscriber's own connection. So does any message while the
-/// multicast connection has a backlog. A gateway cannot pause that connection for a slow subscriber,
-/// so both limits bound what it has to buffer.
+/// A longer message goes to each subscriber's own connection. So does any message while too many
+/// bytes are unacknowledged. A gateway cannot pause a multicast connection for a slow subscriber, so
+/// these limits bound what it has to buffer for each of them.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
-const BACKLOG_BYTES_MAX: usize = 1 << 20;
+const UNACKNOWLEDGED_BYTES_MAX: usize = 512 << 10;
+/// Limits the unsent frames, which can consist mostly of tokens.
+const UNSENT_BYTES_MAX: usize = 4 << 20;
 
 /// The multicast connection that carries a subscriber's messages.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +36,12 @@ impl ClientTable {
     pub(in crate::data) fn register_multicast(&mut self, id: ClientId, name: MulticastId) {
         self.multicasts.retain(|_, other| *other != id && self.by_id.contains_key(other));
         self.multicasts.entry(name).or_insert(id);
+    }
+
+    pub(in crate::data) fn acknowledge_multicast(&mut self, id: ClientId, bytes: usize) {
+        if let Some(client) = self.get_mut(id) {
+            client.unacknowledged_bytes = client.unacknowledged_bytes.saturating_sub(bytes);
+        }
     }
 
     /// Moves an idle subscriber to a multicast connection. If that is gone, the gateway has to
@@ -78,9 +86,12 @@ impl ClientTable {
         else {
             return false;
         };
-        let has_room = self
-            .get(connection)
-            .is_some_and(|it| !it.is_ending() && it.reply_bytes() < BACKLOG_BYTES_MAX);
+        let has_room = self.get(connection).is_some_and(|it| {
+            !it.is_ending()
+                && it.reply_bytes() < UNSENT_BYTES_MAX
+                && rule!(MulticastWaitsForAcknowledgment, it.unacknowledged_bytes)
+                    < UNACKNOWLEDGED_BYTES_MAX
+        });
         if has_room && len_bytes <= MESSAGE_BYTES_MAX && !self.memory.is_reached() {
             recipients.0.entry(connection).or_default().push(token);
             return true;
@@ -91,6 +102,9 @@ impl ClientTable {
 
     pub(in crate::data) fn multicast(&mut self, recipients: Recipients, frame: &Frame<'_>) {
         for (connection, tokens) in recipients.0 {
+            if let (Frame::Message(_, bytes), Some(client)) = (frame, self.get_mut(connection)) {
+                client.unacknowledged_bytes += bytes.len();
+            }
             let frame = Box::new(frame.clone());
             self.send_frame(connection, &Frame::Multicast { tokens: &tokens, frame });
         }

@@ -240,6 +240,7 @@ impl Client {
 
     /// Queues push data (output that is not a reply) after all replies produced so far.
     pub(super) fn queue_push(&mut self, bytes: &[u8]) {
+        debug_assert!(self.multicast.is_none(), "the gateway would hold this push until a switch");
         if self.connection.is_upstream() {
             self.push_verbatim(&header(kind::PUSH, bytes.len()));
         }

@@ -10,7 +10,7 @@ use crate::data::clients::{ClientId, ClientRequest, OwnedCommand, RequestId};
 #[derive(Debug)]
 pub(in crate::data) struct WaitingRead {
     pub(in crate::data) id: RequestId,
-    /// A command, a barrier (`users.rs`), or the blocks of a chunk that gets a trial (`trials.rs`).
+    /// A command, a barrier (`users.rs`), or the blocks of a speculative chunk (`speculation.rs`).
     pub(in crate::data) request: ClientRequest,
     pub(in crate::data) path: ReadPath,
     /// When the node started confirming the read.

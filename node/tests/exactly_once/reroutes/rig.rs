@@ -241,6 +241,10 @@ impl Rig {
         upstreams.map(|(socket, _)| *socket).collect()
     }
 
+    pub(crate) fn client_id(&self, upstream: Socket) -> ClientId {
+        self.wires[&upstream].id
+    }
+
     /// Closes an upstream connection on its node, as `CLIENT KILL` does.
     pub(crate) fn kill(&mut self, upstream: Socket) {
         let Wire { index, id, .. } = self.wires[&upstream];

@@ -15,6 +15,9 @@ use crate::upstream::{Membership, Stage};
 /// After its multicast connection breaks, a subscriber is rerouted at the second next tick.
 /// `CLIENT KILL` may have closed both of its connections, and then it must not survive.
 const LOST_TICKS: u64 = 2;
+/// A subscriber with this many unread bytes leaves its multicast connection. The messages that are on
+/// their way can add about as much again.
+const BACKLOG_BYTES_MAX: usize = PAUSE_BYTES / 2;
 
 impl Client {
     fn membership(&self) -> Option<&Membership> {
@@ -39,7 +42,7 @@ impl Client {
             && self.requests.is_empty()
             && self.phase == Phase::Open
             && self.state.expects_only_messages()
-            && shared.sockets.unsent(self.socket).len() < PAUSE_BYTES / 2
+            && shared.sockets.unsent(self.socket).len() < BACKLOG_BYTES_MAX / 2
             && shared.nodes.has_roster(upstream.node);
         should_join.then(|| Group { node: upstream.node, mode: self.state.mode() })
     }
@@ -100,6 +103,10 @@ impl Client {
         }
     }
 
+    pub(super) fn has_lost_multicast(&self) -> bool {
+        self.membership().is_some_and(|it| matches!(it.stage, Stage::Lost { .. }))
+    }
+
     pub(super) fn must_replace_multicast(&self, nodes: &Nodes) -> bool {
         matches!(self.membership().map(|it| it.stage), Some(Stage::Lost { at_tick })
             if nodes.current_tick() >= at_tick + LOST_TICKS)
@@ -122,7 +129,7 @@ impl Client {
             return;
         };
         let backlog_bytes = shared.sockets.unsent(self.socket).len() + membership.held.len();
-        if rule!(SlowSubscriberLeavesMulticast, backlog_bytes >= PAUSE_BYTES) {
+        if rule!(SlowSubscriberLeavesMulticast, backlog_bytes >= BACKLOG_BYTES_MAX) {
             membership.is_leaving = true;
             upstream.send_request(&Request::Leave, None, &mut shared.sockets);
         }

@@ -17,8 +17,8 @@ const PLAIN_MAX: usize = 1_024;
 
 impl Client {
     pub(super) fn send(&mut self, shared: &mut Shared) {
-        let is_sharing = self.is_sharing();
-        let Some(upstream) = self.upstream.as_mut().filter(|_| !is_sharing) else { return };
+        let must_wait = self.is_sharing() || self.has_lost_multicast();
+        let Some(upstream) = self.upstream.as_mut().filter(|_| !must_wait) else { return };
         if let Some(chunk) = &mut self.chunk {
             // The chunk was sent on an earlier connection, so ask for its outcome (settle it) on
             // this one.

@@ -1,11 +1,11 @@
-//! Tests of trials: writes that are answered without a log entry because they change nothing.
+//! Tests of speculation: writes that are answered without a log entry because they change nothing.
 
 use super::reroutes::rig::{Direction, Rig};
 
 const RELEASE: &str =
     "EVAL if(redis.call('GET',KEYS[1])==ARGV[1])then\treturn(redis.call('DEL',KEYS[1]))end 1 lock";
 
-/// Makes the client's next write a trial.
+/// Makes the node speculate on the client's next write.
 fn poll(rig: &mut Rig) {
     for _ in 0..16 {
         rig.send("RPOP empty");
@@ -73,7 +73,7 @@ pub(crate) fn write_with_an_effect_enters_the_log() {
 }
 
 #[test]
-fn trial_does_not_expire_a_key() {
+fn speculation_does_not_expire_a_key() {
     let mut rig = Rig::new();
     poll(&mut rig);
     rig.ask_directly("RPUSH jobs a; PEXPIRE jobs 20");
@@ -105,7 +105,7 @@ fn cut_off_leader_does_not_report_an_empty_queue() {
 }
 
 #[test]
-fn commands_are_executed_once_if_the_connection_breaks_during_a_trial() {
+fn commands_are_executed_once_if_the_connection_breaks_during_speculation() {
     for (commands, replies) in [
         ("RPOP empty; DEL n; INCR n; RPOP empty", "$-1 :0 :1 $-1"),
         ("MULTI; DEL n; EXEC; INCR n", "+OK +QUEUED *1 :0 :1"),

@@ -1,13 +1,13 @@
 //! Answers a gateway's writes without a log entry if they change nothing, such as a pop from an
 //! empty queue or an attempt to take a lock that is held.
 //!
-//! If a connection's last chunks changed nothing, its next chunk gets a *trial*. The chunk is
-//! confirmed like a read, and then executed on a copy of the store. A command that leaves the copy
-//! unchanged was in effect a read, so its reply is linearizable. The first command that does have an
-//! effect ends the trial, and takes the usual path through the log.
+//! If a connection's last chunks changed nothing, the node *speculates* that the next one will not
+//! either. The chunk is confirmed like a read, and then executed on a copy of the store. A command
+//! that leaves the copy unchanged was in effect a read, so its reply is linearizable. The first
+//! command that does have an effect ends the speculation, and takes the usual path through the log.
 //!
-//! A trial does not use up the chunk's number. If the connection breaks, the gateway finds that the
-//! chunk was not executed, and resends the commands that have no reply yet.
+//! Speculation does not use up the chunk's number. If the connection breaks, the gateway finds that
+//! the chunk was not executed, and resends the commands that have no reply yet.
 
 use rules::required;
 use store::activity::CallLog;
@@ -22,16 +22,16 @@ use super::reads::WaitingRead;
 use crate::status::metrics::Op;
 
 /// A copy of the store, and the work that a chunk has done on it.
-struct Trial {
+struct Speculation {
     copy: Store,
     origin: Origin,
     steps: usize,
     reply_bytes: usize,
 }
 
-/// Whether a confirmed read stands for a trial. A write can also be a blocking pop that checks its
-/// keys.
-pub(super) fn is_trial(read: &WaitingRead, client: &Client) -> bool {
+/// Whether a confirmed read stands for a speculative write. A write can also be a blocking pop that
+/// checks its keys.
+pub(super) fn is_speculative(read: &WaitingRead, client: &Client) -> bool {
     match &read.request {
         ClientRequest::Command(it) => it.spec.is_write() && !client.is_exclusive(read.id.sequence),
         request => matches!(request, ClientRequest::Blocks),
@@ -39,8 +39,8 @@ pub(super) fn is_trial(read: &WaitingRead, client: &Client) -> bool {
 }
 
 impl Data {
-    /// Runs a confirmed trial, and returns its cost in steps.
-    pub(super) fn run_trial(&mut self, read: &WaitingRead, reading: Reading) -> usize {
+    /// Runs a confirmed chunk speculatively, and returns its cost in steps.
+    pub(super) fn speculate(&mut self, read: &WaitingRead, reading: Reading) -> usize {
         let (id, first) = (read.id, read.command().map(OwnedCommand::call));
         let Reading { clock_ms, seed } = reading;
         let client = self.clients.table.get(id.client_id).expect("its read is being served");
@@ -54,12 +54,13 @@ impl Data {
         let applying = Applying { slot: self.first_unapplied.0, time_ms: clock_ms, seed };
         let (node, sender, protocol) = (self.profile.node, mode.sender(), mode.protocol);
         let origin = Origin { applying, node, sender, protocol };
-        let mut trial = Trial { copy: self.store.clone(), origin, steps: 0, reply_bytes: 0 };
+        let mut speculation =
+            Speculation { copy: self.store.clone(), origin, steps: 0, reply_bytes: 0 };
         // Expiring a key is an effect too.
         let has_due_key = self.store.next_deadline_ms().is_some_and(|ms| ms <= clock_ms);
-        let has_begun =
-            !has_due_key && commands.next().is_some_and(|it| self.try_command(&mut trial, id, it));
-        if !(has_begun && commands.all(|it| self.try_command(&mut trial, id, it))) {
+        let has_begun = !has_due_key
+            && commands.next().is_some_and(|it| self.try_command(&mut speculation, id, it));
+        if !(has_begun && commands.all(|it| self.try_command(&mut speculation, id, it))) {
             self.clients.table.update(id.client_id, |client| client.idle_chunk_count = 0);
         }
         if has_begun {
@@ -69,21 +70,26 @@ impl Data {
             let command = first.map(Call::into_owned);
             self.clients.restart(id, command.map_or(ClientRequest::Blocks, ClientRequest::Command));
         }
-        trial.steps
+        speculation.steps
     }
 
     /// Executes a command or a transaction. If it has no effect, sends its replies and returns true.
-    fn try_command(&mut self, trial: &mut Trial, id: RequestId, command: Command<'_>) -> bool {
+    fn try_command(
+        &mut self,
+        speculation: &mut Speculation,
+        id: RequestId,
+        command: Command<'_>,
+    ) -> bool {
         let mut log = self.call_log_for(id);
-        let Some(op) = trial.execute(command, &log, &mut self.reply) else { return false };
-        let has_no_effect = trial.copy.effect_count() == self.store.effect_count();
-        if !required!(TrialEndsAtFirstEffect, has_no_effect) {
+        let Some(op) = speculation.execute(command, &log, &mut self.reply) else { return false };
+        let has_no_effect = speculation.copy.effect_count() == self.store.effect_count();
+        if !required!(SpeculationEndsAtFirstEffect, has_no_effect) {
             return false;
         }
         if let Some(transaction) = Transaction::read(command) {
             let mut reply = ReplyWriter::default();
             for status in queueing_replies(transaction.commands.len()) {
-                reply.restart(trial.origin.protocol, usize::MAX);
+                reply.restart(speculation.origin.protocol, usize::MAX);
                 reply.status(status);
                 self.clients.send_executed(id, Op::Local, &mut reply);
             }
@@ -96,7 +102,7 @@ impl Data {
     }
 }
 
-impl Trial {
+impl Speculation {
     /// Executes a command or a transaction on the copy. Returns `None` if it may block, changes the
     /// connection's state, or hits a limit.
     fn execute(
