@@ -38,6 +38,17 @@ pub(crate) enum Kind {
     Pop,
 }
 
+impl Kind {
+    /// Returns the maximum number of shared connections per [`Key`]. If all are busy, commands wait
+    /// for one to become free. That makes batches larger, but can cost a write a second fsync.
+    pub(crate) fn upstreams_max(self) -> usize {
+        match self {
+            Kind::Read => 4,
+            Kind::Write | Kind::Pop => 8,
+        }
+    }
+}
+
 /// A client's oldest pending commands, which are eligible for the next batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Offer {

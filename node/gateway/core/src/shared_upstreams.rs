@@ -30,9 +30,6 @@ use crate::sent_chunk::Delay;
 use crate::sockets::{Role, Socket};
 use crate::state::{Mode, is_error};
 
-/// Maximum number of shared connections per [`Key`]. If all are busy, commands wait for one to
-/// become free, which with network disks adds a second round to a write.
-const UPSTREAMS_PER_KEY_MAX: usize = 8;
 /// Maximum number of shared upstream connections per gateway.
 pub const SHARED_UPSTREAMS_MAX: usize = 64;
 /// Batch size limits. They are below the limits at which a node ends a chunk early.
@@ -146,10 +143,10 @@ impl SharedUpstreams {
             let Some((&socket, _)) = upstreams().find(|(_, upstream)| upstream.work == Work::Idle)
             else {
                 let count = upstreams().count();
-                if count == busy_count && count < UPSTREAMS_PER_KEY_MAX {
+                if count == busy_count && count < key.kind.upstreams_max() {
                     self.open(key, shared);
                 }
-                return busy_count >= UPSTREAMS_PER_KEY_MAX;
+                return busy_count >= key.kind.upstreams_max();
             };
             let upstream = self.upstreams.get_mut(&socket).expect("it was just found");
             upstream.send_batch(socket, offers, clients, shared);
