@@ -6,16 +6,15 @@
 //! its subscribers resumes from its own position.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use resp::gateway::{Frame, MulticastId, Request};
 
 use crate::client::Shared;
 use crate::clients::Clients;
-use crate::nodes::NodeKey;
 use crate::shared_upstreams::connect;
 use crate::sockets::{Role, Socket};
-use crate::state::{Mode, is_error};
+use crate::state::is_error;
+use crate::upstream::Group;
 
 /// A connection is opened once this many subscribers in a group are receiving messages.
 const SUBSCRIBERS_MIN: usize = 3;
@@ -28,13 +27,6 @@ const ACKNOWLEDGED_BYTES_MIN: u32 = 64 << 10;
 const SILENT_TICKS: u64 = 10;
 /// After a connection fails, no new one is opened for its group for this many ticks.
 const PAUSE_TICKS: u64 = 10;
-
-/// What the subscribers on one multicast connection have in common.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Group {
-    pub(crate) node: NodeKey,
-    pub(crate) mode: Arc<Mode>,
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Multicasts {

@@ -1,6 +1,7 @@
 //! One client's upstream connection to a node, and the replies that the gateway expects on it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use resp::Command;
 use resp::gateway::{Frame, Request, SessionId, put_command};
@@ -9,7 +10,7 @@ use rules::rule;
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
 use crate::sockets::{Socket, Sockets};
-use crate::state::State;
+use crate::state::{Mode, State};
 
 #[derive(Debug)]
 pub(crate) struct Upstream {
@@ -32,6 +33,13 @@ pub(crate) struct Upstream {
     /// The tick at which a Pub/Sub message last arrived.
     pub(crate) message_tick: Option<u64>,
     pub(crate) membership: Option<Membership>,
+}
+
+/// What the subscribers on one multicast connection have in common.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Group {
+    pub(crate) node: NodeKey,
+    pub(crate) mode: Arc<Mode>,
 }
 
 /// A subscriber's use of a multicast connection (`client/membership.rs`).

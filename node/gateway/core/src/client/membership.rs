@@ -7,10 +7,9 @@ use resp::gateway::{Frame, MulticastId, Request};
 use rules::rule;
 
 use super::{Client, PAUSE_BYTES, Phase, Shared};
-use crate::multicasts::Group;
 use crate::nodes::Nodes;
 use crate::sockets::Socket;
-use crate::upstream::{Membership, Stage};
+use crate::upstream::{Group, Membership, Stage};
 
 /// After its multicast connection breaks, a subscriber is rerouted at the second next tick.
 /// `CLIENT KILL` may have closed both of its connections, and then it must not survive.
