@@ -152,7 +152,11 @@ impl Experiment {
     /// Returns the content of one file of each kind on n1. The socket's content is empty.
     pub(super) fn contents(&self) -> Contents {
         let files = data_dir::list(&self.cluster.nodes[0].data_dir());
-        files.into_iter().map(|(kind, path)| (kind, fs::read(path).unwrap_or_default())).collect()
+        let read = |(kind, path)| (kind, fs::read(path).unwrap_or_default());
+        let mut contents = Contents::from_iter(files.into_iter().map(read));
+        // The node creates spare segments only while it is idle, so there may be none yet.
+        contents.insert(Kind::SpareSegment, self.content(1, Kind::SpareSegment));
+        contents
     }
 
     fn content(&self, id: u32, kind: Kind) -> Vec<u8> {
