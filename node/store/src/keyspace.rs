@@ -253,47 +253,64 @@ impl Keyspace {
         budget: &Budget,
         change: impl FnOnce(&mut Editor<'_>) -> T,
     ) -> Result<T, WrongType> {
+        // Dynamic dispatch avoids a copy of the table's search code for each caller, which would be
+        // a third of this crate's machine code.
+        let (mut change, mut result) = (Some(change), None);
+        self.edit_once((db, key), kind, budget, &mut |editor| {
+            result = change.take().map(|change| change(editor));
+        })?;
+        Ok(result.expect("the change runs exactly once"))
+    }
+
+    fn edit_once(
+        &mut self,
+        (db, key): (u8, &[u8]),
+        kind: Kind,
+        budget: &Budget,
+        change: &mut dyn FnMut(&mut Editor<'_>),
+    ) -> Result<(), WrongType> {
         let position = self.secret.position_of_key(key);
         let (collection, expires) = match self.database(db).table.get(position, key) {
             Some(record) => (record.collection(kind)?, record.expires()),
             None => (Collection::empty(kind), ExpiresAt::NEVER),
         };
-        let (result, is_empty) = match collection {
+        let is_empty = match collection {
             Collection::Packed(_, bytes) => {
                 let mut editor = Editor::of_packed(kind, self.secret, bytes, budget);
-                let (result, is_empty) = (change(&mut editor), editor.view().is_empty());
+                change(&mut editor);
+                let is_empty = editor.view().is_empty();
                 if let Some(record) = editor.into_record(key, expires) {
                     self.put(db, key, record);
                 }
-                (result, is_empty)
+                is_empty
             }
             Collection::Trees(_) => self.edit_trees((db, key), position, budget, change),
         };
         if is_empty {
             self.remove(db, key);
         }
-        Ok(result)
+        Ok(())
     }
 
-    /// Applies `change` to a large collection in place. Returns its result, and whether the
-    /// collection is now empty.
-    fn edit_trees<T>(
+    /// Applies `change` to a large collection in place. Returns whether it is now empty.
+    fn edit_trees(
         &mut self,
         (db, key): (u8, &[u8]),
         position: Position,
         budget: &Budget,
-        change: impl FnOnce(&mut Editor<'_>) -> T,
-    ) -> (T, bool) {
+        change: &mut dyn FnMut(&mut Editor<'_>),
+    ) -> bool {
         let mut old_elements = Vec::new();
-        let outcome = self.database_mut(db).edit_trees(position, key, |trees| {
+        let is_empty = self.database_mut(db).edit_trees(position, key, |trees| {
             let mut editor = Editor::in_place(trees, &mut old_elements, budget);
-            (change(&mut editor), editor.view().is_empty())
+            change(&mut editor);
+            editor.view().is_empty()
         });
         if !old_elements.is_empty() {
             self.change_count += old_elements.len() as u64;
             self.record_change(db, position, Change::Elements { key: key.into(), old_elements });
         }
-        outcome
+        is_empty
     }
 
     /// Removes one expired record, and returns its key. The order is the same on every node.
