@@ -3,7 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::format::sanitize_text;
 use openssh::Stdio;
@@ -11,7 +11,7 @@ use paxos_host::protocol::{AnyRequest, BYTES_PER_SECOND_MIN, Failure, Frame, PIE
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::destination::Destination;
 use super::loader::{Loader, login_command};
@@ -53,7 +53,8 @@ pub(super) type Payload<'a> =
 pub(super) struct Channel {
     to: Box<dyn AsyncWrite + Send + Unpin>,
     from: Box<dyn AsyncBufRead + Send + Unpin>,
-    /// True if the round trip to the host is so long that it is probably in another network.
+    /// True while every round trip has been so long that the host is probably in another network.
+    /// A single slow one may only mean that a machine was busy.
     pub(super) is_distant: bool,
     _child: Option<openssh::Child<Arc<openssh::Session>>>,
 }
@@ -113,6 +114,7 @@ impl Channel {
         receiver: &mut impl Receiver,
     ) -> io::Result<Result<T, Failure>> {
         let line = serde_json::to_string(request)? + "\n";
+        let sent_at = Instant::now();
         self.to.write_all(line.as_bytes()).await?;
         if let (AnyRequest::Put(put), Some(payload)) = (request, payload) {
             self.upload(request, put.bytes, payload).await?;
@@ -141,6 +143,7 @@ impl Channel {
             let (frame, data) = timeout(frame_timeout, Self::read_frame(&mut self.from, request))
                 .await
                 .map_err(too_slow_error)??;
+            self.is_distant &= sent_at.elapsed() > uploads::NEARBY_ROUND_TRIP;
             if received > 0 {
                 waited += began.elapsed();
             }
@@ -315,6 +318,23 @@ mod tests {
         assert_eq!(done.unwrap(), "run 'a' or 'b'");
         let failed = response("{\"failed\":{\"Other\":\"run `a`\"}}\n").await.unwrap();
         assert_eq!(failed, Err(Failure::Other("run 'a'".to_owned())));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_quick_response_shows_that_the_host_is_nearby() {
+        let (mut host, from) = tokio::io::duplex(4096);
+        let (to, from) = (Box::new(tokio::io::sink()), Box::new(BufReader::new(from)));
+        let mut channel = Channel { to, from, is_distant: true, _child: None };
+        let (request, mut data) = (ReadFile(TextFile::History).into(), Vec::new());
+        for (delay_ms, is_distant) in [(100, true), (1, false), (100, false)] {
+            let respond = async {
+                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+                host.write_all(b"{\"done\":null}\n").await
+            };
+            let exchange = channel.exchange::<()>(&request, None, &mut data);
+            assert_eq!(tokio::try_join!(exchange, respond).unwrap().0, Ok(()));
+            assert_eq!(channel.is_distant, is_distant, "after {delay_ms} ms");
+        }
     }
 
     #[tokio::test]

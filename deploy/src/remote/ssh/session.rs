@@ -42,7 +42,6 @@ pub struct Session(Arc<Shared>);
 struct Shared {
     transport: Mutex<Transport>,
     destination: Destination,
-    is_distant: bool,
 }
 
 struct Transport {
@@ -107,9 +106,8 @@ impl Session {
             outcome => outcome?,
         };
         let channel = Channel::open(&connection, destination).await?;
-        let (is_distant, destination) = (channel.is_distant, destination.clone());
         let transport = Mutex::new(Transport { channel: Some(channel), connection });
-        Ok(Session(Arc::new(Shared { transport, destination, is_distant })))
+        Ok(Session(Arc::new(Shared { transport, destination: destination.clone() })))
     }
 
     /// Like [`Session::connect`], but reuses the session from an earlier call while it works.
@@ -175,7 +173,9 @@ impl Session {
         progress: OnProgress<'_>,
     ) -> Result<()> {
         let unreadable = |error: io::Error| self.error(Kind::Usage, action).because(error);
-        let is_compressed = self.0.is_distant && matches!(place, PutTarget::Release);
+        let is_distant =
+            self.0.transport.lock().await.channel.as_ref().is_none_or(|it| it.is_distant);
+        let is_compressed = is_distant && matches!(place, PutTarget::Release);
         let (bytes, mut source): (u64, Box<dyn AsyncRead + Send + Unpin>) = if is_compressed {
             let (name, path) = (local.display().to_string(), local.to_owned());
             let packed = uploads::compressed(&name, || std::fs::read(path)).await;
