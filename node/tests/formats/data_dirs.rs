@@ -106,6 +106,8 @@ impl Node {
     fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
         command.arg("--config").arg(self.dir.path().join("node.toml"));
+        // On a machine whose clock is not synchronized, the node would wait 30 s for it.
+        command.env("PAXOS_SYNCHRONIZED_IF", self.dir.path());
         command
     }
 
@@ -210,12 +212,9 @@ fn files_in(node: &Node, dir: &str) -> Vec<String> {
 
 #[test]
 fn data_directories_of_all_releases_open_and_reach_the_newest_store_version() {
-    // If this machine's clock is not synchronized, each node waits 30 s for it.
-    std::thread::scope(|scope| {
-        for &(release, store_version) in RELEASES {
-            scope.spawn(move || open_and_upgrade(release, store_version));
-        }
-    });
+    for &(release, store_version) in RELEASES {
+        open_and_upgrade(release, store_version);
+    }
 }
 
 fn open_and_upgrade(release: &str, store_version: u32) {
