@@ -17,17 +17,17 @@ ARCH       := $(shell uname -m)
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 # Huge pages cut compile time by a tenth. Some systems enable them only on request.
 CARGO := MALLOC_CONF=thp:always cargo
+BINARIES := $(addprefix --bin ,paxosctl paxos-node paxos-host $(EXTRA_BINARIES))
 
 ifeq ($(PROFILE),dev)
 BIN   := $(TARGET_DIR)/debug
-BUILD := $(CARGO) build --locked
+BUILD := $(CARGO) build --locked $(BINARIES)
 DEV_NOTE := echo 'note: this is a debug build (dev profile); PROFILE=release is faster' >&2
 else
 BIN   := $(TARGET_DIR)/$(ARCH)-unknown-linux-gnu/$(PROFILE)
 # `--target` stops the flag from applying to procedural macros. Listing the packages excludes test-only features.
 BUILD := RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build --locked --profile '$(PROFILE)' \
-         --target $(ARCH)-unknown-linux-gnu -p node -p ctl -p paxos-host -p xtask \
-         $(addprefix --bin ,paxosctl paxos-node paxos-host $(EXTRA_BINARIES))
+         --target $(ARCH)-unknown-linux-gnu -p node -p ctl -p paxos-host -p xtask $(BINARIES)
 endif
 CTL := '$(BIN)/paxosctl'
 # option NAME, VALUE: expands to a command-line option, or to nothing if the value is empty.
