@@ -2,10 +2,11 @@
 
 use std::process::Command;
 
-/// Makes a process copy memory with vector instructions on AMD CPUs. Before version 2.40, glibc uses
-/// `rep movsb`, which Zen 3 and later run several times slower if the two addresses are almost
-/// equally aligned (glibc bug 30994). That is the case whenever a header precedes a large value, and
-/// it costs such values a third of their throughput. The operator's own tunables take precedence.
+/// Makes a process copy memory with vector instructions on AMD CPUs. Before version 2.40, glibc
+/// uses `rep movsb`, which Zen 3 and later run several times slower if the two addresses are almost
+/// equally aligned (glibc bug 30994). That is the case whenever a header precedes a large value,
+/// and it costs such values a third of their throughput. The operator's own tunables take
+/// precedence.
 pub fn tune_memcpy(command: &mut Command) {
     const NAME: &str = "GLIBC_TUNABLES";
     if is_amd() && std::env::var_os(NAME).is_none() {

@@ -1,5 +1,5 @@
-//! Tests of subscribers that share a gateway's multicast connection. Each of them gets every message
-//! once and in order, whichever of its two connections is slow or breaks.
+//! Tests of subscribers that share a gateway's multicast connection. Each of them gets every
+//! message once and in order, whichever of its two connections is slow or breaks.
 
 use gateway_core::Socket;
 

@@ -2,8 +2,8 @@
 //! subscribers. `client/membership.rs` is the subscriber's side.
 //!
 //! Each subscriber keeps its own upstream connection with its subscriptions, so the node counts,
-//! lists and authorizes it as usual. A multicast connection is never rerouted. If it breaks, each of
-//! its subscribers resumes from its own position.
+//! lists and authorizes it as usual. A multicast connection is never rerouted. If it breaks, each
+//! of its subscribers resumes from its own position.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ const SUBSCRIBERS_MIN: usize = 3;
 pub const MULTICASTS_MAX: usize = 8;
 /// Messages are acknowledged once they have this total length.
 const ACKNOWLEDGED_BYTES_MIN: u32 = 64 << 10;
-/// A connection is closed if it receives nothing for this many ticks, while it has no subscribers or
-/// one of them is waiting for it.
+/// A connection is closed if it receives nothing for this many ticks, while it has no subscribers
+/// or one of them is waiting for it.
 const SILENT_TICKS: u64 = 10;
 /// After a connection fails, no new one is opened for its group for this many ticks.
 const PAUSE_TICKS: u64 = 10;

@@ -3,8 +3,8 @@
 //!
 //! A subscriber's frames travel on one connection at a time, and [`Frame::Switch`] is the last one
 //! on the old connection, so the gateway can restore their order. Any request or other push moves
-//! the subscriber back to its own connection. If the multicast connection breaks, the gateway resumes
-//! its subscribers from their positions, as after any other broken connection.
+//! the subscriber back to its own connection. If the multicast connection breaks, the gateway
+//! resumes its subscribers from their positions, as after any other broken connection.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use store::resp::gateway::{Frame, MulticastId, Token};
 use super::{ClientId, ClientTable};
 
 /// A longer message goes to each subscriber's own connection. So does any message while too many
-/// bytes are unacknowledged. A gateway cannot pause a multicast connection for a slow subscriber, so
-/// these limits bound what it has to buffer for each of them.
+/// bytes are unacknowledged. A gateway cannot pause a multicast connection for a slow subscriber,
+/// so these limits bound what it has to buffer for each of them.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
 const UNACKNOWLEDGED_BYTES_MAX: usize = 512 << 10;
 /// Limits the unsent frames, which can consist mostly of tokens.
@@ -74,8 +74,8 @@ impl ClientTable {
         self.multicast(Recipients([(connection, vec![token])].into()), &Frame::Switch);
     }
 
-    /// Adds a subscriber to the `recipients` of a frame with about `len_bytes`. Returns false if the
-    /// frame must be sent on the subscriber's own connection instead.
+    /// Adds a subscriber to the `recipients` of a frame with about `len_bytes`. Returns false if
+    /// the frame must be sent on the subscriber's own connection instead.
     pub(in crate::data) fn add_recipient(
         &mut self,
         recipients: &mut Recipients,

@@ -14,8 +14,8 @@ use crate::upstream::{Group, Membership, Stage};
 /// After its multicast connection breaks, a subscriber is rerouted at the second next tick.
 /// `CLIENT KILL` may have closed both of its connections, and then it must not survive.
 const LOST_TICKS: u64 = 2;
-/// A subscriber with this many unread bytes leaves its multicast connection. The messages that are on
-/// their way can add about as much again.
+/// A subscriber with this many unread bytes leaves its multicast connection. The messages that are
+/// on their way can add about as much again.
 const BACKLOG_BYTES_MAX: usize = PAUSE_BYTES / 2;
 
 impl Client {
@@ -111,7 +111,8 @@ impl Client {
             if nodes.current_tick() >= at_tick + LOST_TICKS)
     }
 
-    /// Returns the tick since which frames from the own connection have been waiting for the switch.
+    /// Returns the tick since which frames from the own connection have been waiting for the
+    /// switch.
     pub(crate) fn awaits_multicast_since(&self) -> Option<u64> {
         let membership = self.membership().filter(|it| it.stage == Stage::Joined)?;
         (!membership.held.is_empty()).then_some(membership.held_since_tick)
@@ -121,7 +122,8 @@ impl Client {
         self.membership().map_or(0, |membership| membership.held.len())
     }
 
-    /// Moves a subscriber that falls behind back to its own connection, which the gateway can pause.
+    /// Moves a subscriber that falls behind back to its own connection, which the gateway can
+    /// pause.
     pub(super) fn leave_multicast_if_slow(&mut self, shared: &mut Shared) {
         let Some(upstream) = &mut self.upstream else { return };
         let Some(membership) = upstream.membership.as_mut().filter(|it| !it.is_leaving) else {
