@@ -152,7 +152,11 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         Change::Settings { lock, .. } => ("", Duration::ZERO, lock),
     };
     let (member_change, command) = action.describe(node);
-    let inventory = cluster::load_inventory(context)?;
+    let inventory = match action {
+        // The inventory still has the departing host, so its warnings count one voter too many.
+        Change::Replace { .. } => cluster::load_inventory_quietly(context)?,
+        _ => cluster::load_inventory(context)?,
+    };
     cluster::show_insecure(context, &inventory);
     let releases = match action {
         Change::Remove { .. } | Change::Settings { .. } => BTreeMap::new(),
