@@ -153,44 +153,54 @@ fn evaluate(copies: &[Copy], queries: &[String]) -> Option<Vec<BTreeMap<usize, S
     )
 }
 
-#[test]
-#[ignore = "needs promtool"]
-fn queries_and_rules_give_the_same_result_however_often_a_series_occurs() {
-    // The name, the query, and whether it reads only current values.
-    let mut cases = Vec::new();
-    for (title, query) in panels::queries().into_iter().chain(panels::annotations()) {
-        let is_current =
-            !["rate(", "increase(", "changes(", "ALERTS"].iter().any(|it| query.contains(it));
-        // The link of a firing alert may go to any node that is up.
-        let shown = if query.contains("ALERTS") { "max without (instance)" } else { "" };
-        cases.push((title, format!("{shown}({})", panels::expanded(&query, "demo")), is_current));
-    }
-    let must_have_data = panels::queries().len();
-    for (key, rules) in [("record", RECORDING), ("alert", ALERTS)] {
-        for (name, query) in super::named(rules, key).into_iter().zip(super::expressions(rules)) {
-            let is_current = !query.contains('[')
-                && ![":rate", ":increase", "_5m"].iter().any(|it| query.contains(it));
-            cases.push((name.to_owned(), query, is_current));
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn queries_and_rules_give_the_same_result_however_often_a_series_occurs() {
+        // The name, the query, and whether it reads only current values.
+        let mut cases = Vec::new();
+        for (title, query) in panels::queries().into_iter().chain(panels::annotations()) {
+            let is_current =
+                !["rate(", "increase(", "changes(", "ALERTS"].iter().any(|it| query.contains(it));
+            // The link of a firing alert may go to any node that is up.
+            let shown = if query.contains("ALERTS") { "max without (instance)" } else { "" };
+            cases.push((
+                title,
+                format!("{shown}({})", panels::expanded(&query, "demo")),
+                is_current,
+            ));
         }
-    }
-    let queries = Vec::from_iter(cases.iter().map(|(_, query, _)| query.clone()));
-    let Some(single) = evaluate(&[SINGLE], &queries) else { return };
-    for results in &single {
-        let empty = (0..cases.len()).filter(|index| !results.contains_key(index));
-        let empty = Vec::from_iter(empty.map(|index| (index, &cases[index].0)));
-        assert!(empty.iter().all(|(index, _)| *index >= must_have_data), "empty: {empty:?}");
-        assert!(empty.len() < 25, "the input triggers too few alerts: {empty:?}");
-    }
-    let mut differences = String::new();
-    for (reason, copies) in MULTIPLIED {
-        for (single, multiplied) in single.iter().zip(evaluate(copies, &queries).unwrap()) {
-            for (index, (name, _, is_current)) in cases.iter().enumerate() {
-                let (expected, found) = (single.get(&index), multiplied.get(&index));
-                if expected != found && (*is_current || reason != NEW_LABEL) {
-                    differences += &format!("\n{name}, with {reason}: {found:?}, not {expected:?}");
+        let must_have_data = panels::queries().len();
+        for (key, rules) in [("record", RECORDING), ("alert", ALERTS)] {
+            for (name, query) in crate::named(rules, key).into_iter().zip(crate::expressions(rules))
+            {
+                let is_current = !query.contains('[')
+                    && ![":rate", ":increase", "_5m"].iter().any(|it| query.contains(it));
+                cases.push((name.to_owned(), query, is_current));
+            }
+        }
+        let queries = Vec::from_iter(cases.iter().map(|(_, query, _)| query.clone()));
+        let Some(single) = evaluate(&[SINGLE], &queries) else { return };
+        for results in &single {
+            let empty = (0..cases.len()).filter(|index| !results.contains_key(index));
+            let empty = Vec::from_iter(empty.map(|index| (index, &cases[index].0)));
+            assert!(empty.iter().all(|(index, _)| *index >= must_have_data), "empty: {empty:?}");
+            assert!(empty.len() < 25, "the input triggers too few alerts: {empty:?}");
+        }
+        let mut differences = String::new();
+        for (reason, copies) in MULTIPLIED {
+            for (single, multiplied) in single.iter().zip(evaluate(copies, &queries).unwrap()) {
+                for (index, (name, _, is_current)) in cases.iter().enumerate() {
+                    let (expected, found) = (single.get(&index), multiplied.get(&index));
+                    if expected != found && (*is_current || reason != NEW_LABEL) {
+                        differences +=
+                            &format!("\n{name}, with {reason}: {found:?}, not {expected:?}");
+                    }
                 }
             }
         }
+        assert!(differences.is_empty(), "{differences}");
     }
-    assert!(differences.is_empty(), "{differences}");
 }

@@ -387,37 +387,41 @@ fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
     assert!(passed, "with a scrape every {every}: {text}");
 }
 
-#[test]
-#[ignore = "needs promtool"]
-fn each_outage_sends_one_critical_alert_until_its_repair() {
-    // The deadlines are for the simulated clock. A real Prometheus can take up to three intervals
-    // longer: one each for the scrape, the recording rule and the alert rule.
-    for (interval, deadline) in [(5, 70), (30, 90)] {
-        let cases = OUTAGES.iter().map(|&(case, alert, fault)| {
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn each_outage_sends_one_critical_alert_until_its_repair() {
+        // The deadlines are for the simulated clock. A real Prometheus can take up to three
+        // intervals longer: one each for the scrape, the recording rule and the alert rule.
+        for (interval, deadline) in [(5, 70), (30, 90)] {
+            let cases = OUTAGES.iter().map(|&(case, alert, fault)| {
+                let checks = vec![
+                    expect(case, SENT, &[alert], START, deadline),
+                    expect(case, SENT, &[alert], REPAIR - interval - 1, REPAIR - interval),
+                    expect(case, SENT, &[alert], START, END),
+                    expect(case, SENT, &[], REPAIR + 30, END),
+                ];
+                (fault, checks)
+            });
+            run(interval, cases.collect());
+        }
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn second_outage_is_sent_and_does_not_resolve_the_first() {
+        let cases = DOUBLE_OUTAGES.iter().map(|&(case, alerts, fault)| {
             let checks = vec![
-                expect(case, SENT, &[alert], START, deadline),
-                expect(case, SENT, &[alert], REPAIR - interval - 1, REPAIR - interval),
-                expect(case, SENT, &[alert], START, END),
-                expect(case, SENT, &[], REPAIR + 30, END),
+                expect(case, SENT, &alerts, START, END),
+                expect(case, RESOLVED, &[], START, REPAIR - 1),
+                expect(case, RESOLVED, &alerts, START, END),
             ];
             (fault, checks)
         });
-        run(interval, cases.collect());
+        run(5, cases.collect());
     }
-}
-
-#[test]
-#[ignore = "needs promtool"]
-fn second_outage_is_sent_and_does_not_resolve_the_first() {
-    let cases = DOUBLE_OUTAGES.iter().map(|&(case, alerts, fault)| {
-        let checks = vec![
-            expect(case, SENT, &alerts, START, END),
-            expect(case, RESOLVED, &[], START, REPAIR - 1),
-            expect(case, RESOLVED, &alerts, START, END),
-        ];
-        (fault, checks)
-    });
-    run(5, cases.collect());
 }
 
 #[test]

@@ -207,22 +207,6 @@ fn one_witness_fences_a_node_with_a_stale_disk() {
     expect_events(runs_with_stale_disks(), &FENCING_EVENTS);
 }
 
-#[cfg(debug_assertions)]
-#[test]
-#[ignore = "slow"]
-fn mutants_of_fencing_are_detected() {
-    use node::Rule::*;
-    for (rule, expected) in [
-        (AllWitnessesAreConsulted, "know that its disk is stale"),
-        (OneWitnessFences, "know that its disk is stale"),
-        (OnlyActiveProcessIsRecorded, "its disk is not stale"),
-    ] {
-        node::break_rules(&[rule]);
-        expect_violation(runs_with_stale_disks(), rule, expected);
-        node::break_rules(&[]);
-    }
-}
-
 /// Expects one of the runs to fail with a violation that contains `expected`, caused by the broken
 /// `rule`.
 #[expect(clippy::print_stderr, reason = "`cargo xtask mutants` shows these lines as a table")]
@@ -262,55 +246,6 @@ fn log_time_mutant_is_detected() {
     assert!(text.contains("had a TTL of") && text.contains("expired within"), "{text}");
 }
 
-/// Breaks each rule for forwarding, the mechanism by which any node serves its clients through the
-/// leader. The simulator must detect a violation. The listed seeds are known to expose one, and
-/// only shorten the search.
-#[cfg(debug_assertions)]
-#[test]
-#[ignore = "slow"]
-fn every_mutant_of_forwarding_is_detected() {
-    use node::Rule::*;
-    let less = Omissions::parse("without=experiment,gateways").expect("the options are valid");
-    for (rule, known) in [
-        (BatchIsExecutedOnce, 9),
-        (NoBatchIsSkipped, 7),
-        (ProcessBeginsWithFirstBatch, 52),
-        (SnapshotContainsOrder, 0),
-        (BatchesAreResent, 5),
-    ] {
-        node::break_rules(&[rule]);
-        let found = std::iter::once(known).chain(0..SEEDS_MAX).find_map(|seed| {
-            Some((seed, run(Run { seed, omissions: less.clone(), ..Run::default() }).violation?))
-        });
-        node::break_rules(&[]);
-        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
-        let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
-        eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
-    }
-}
-
-/// Breaks rules for blocked clients and subscribers. The simulator must detect the expected
-/// violation; many seeds expose each one. `broken_rules.rs` has a dedicated scenario for each of
-/// these rules, and also for rules that random runs rarely exercise.
-#[cfg(debug_assertions)]
-#[test]
-#[ignore = "slow"]
-fn mutants_of_waiters_and_subscribers_are_detected() {
-    use node::Rule::*;
-    for (rule, expected) in [
-        (OnlyBlockedClientsTimeOut, "an element was lost"),
-        (PopWithoutElementBlocksAgain, "a pop timed out too early"),
-        (KeysAreCheckedAfterSnapshot, "blocked on a non-empty queue"),
-        (RemainingElementWakesNextWaiter, "blocked on a non-empty queue"),
-        (SubscriptionBeginsAtApply, "subscriber"),
-        (SnapshotClosesSubscribers, "a gap"),
-    ] {
-        node::break_rules(&[rule]);
-        expect_violation(runs_with_actors(), rule, expected);
-        node::break_rules(&[]);
-    }
-}
-
 /// Breaks gateway rules. The simulator must detect the expected violation. `broken_rules.rs` has a
 /// scenario for each rule.
 #[cfg(debug_assertions)]
@@ -331,35 +266,7 @@ fn every_mutant_of_rerouting_is_detected() {
     }
 }
 
-/// Shows that the checks can fail: they catch every deliberately injected bug.
-#[test]
-#[ignore = "slow"]
-fn every_mutant_of_nodes_disks_and_clients_is_detected() {
-    let missed = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for (broken, _) in Broken::ALL {
-            let missed = &missed;
-            scope.spawn(move || {
-                let found = broken.seeds().find_map(|seed| {
-                    let outcome = run(Run { seed, broken: Some(broken), ..Run::default() });
-                    outcome.violation.map(|text| (seed, text))
-                });
-                match found {
-                    Some((seed, text)) => {
-                        let text: String = text.chars().take(110).collect();
-                        let name = format!("{broken:?} (whole node)");
-                        eprintln!("mutant: {name:36} seed {seed}: {text}");
-                    }
-                    None => missed.lock().expect("no panics inside").push(broken),
-                }
-            });
-        }
-    });
-    let missed = missed.into_inner().expect("no panics inside");
-    assert!(missed.is_empty(), "not detected within {SEEDS_MAX} seeds: {missed:?}");
-}
-
-/// Only `cargo xtask test-long` runs these tests.
+/// `cargo xtask mutants` and `cargo xtask test-long` run these tests.
 mod long_runs {
     use super::*;
 
@@ -409,6 +316,102 @@ mod long_runs {
                     .is_some_and(|text| violation_kind(&text) == wanted);
                 assert!(!fails, "{broken:?}, seed {seed}: the run also fails without {strike:?}");
             }
+        }
+    }
+
+    /// Shows that the checks can fail: they catch every deliberately injected bug.
+    #[test]
+    #[ignore = "long run"]
+    fn every_mutant_of_nodes_disks_and_clients_is_detected() {
+        let missed = Mutex::new(Vec::new());
+        std::thread::scope(|scope| {
+            for (broken, _) in Broken::ALL {
+                let missed = &missed;
+                scope.spawn(move || {
+                    let found = broken.seeds().find_map(|seed| {
+                        let outcome = run(Run { seed, broken: Some(broken), ..Run::default() });
+                        outcome.violation.map(|text| (seed, text))
+                    });
+                    match found {
+                        Some((seed, text)) => {
+                            let text: String = text.chars().take(110).collect();
+                            let name = format!("{broken:?} (whole node)");
+                            eprintln!("mutant: {name:36} seed {seed}: {text}");
+                        }
+                        None => missed.lock().expect("no panics inside").push(broken),
+                    }
+                });
+            }
+        });
+        let missed = missed.into_inner().expect("no panics inside");
+        assert!(missed.is_empty(), "not detected within {SEEDS_MAX} seeds: {missed:?}");
+    }
+
+    /// Breaks each rule for forwarding, the mechanism by which any node serves its clients through
+    /// the leader. The simulator must detect a violation. The listed seeds are known to expose one,
+    /// and only shorten the search.
+    #[cfg(debug_assertions)]
+    #[test]
+    #[ignore = "long run"]
+    fn every_mutant_of_forwarding_is_detected() {
+        use node::Rule::*;
+        let less = Omissions::parse("without=experiment,gateways").expect("the options are valid");
+        for (rule, known) in [
+            (BatchIsExecutedOnce, 9),
+            (NoBatchIsSkipped, 7),
+            (ProcessBeginsWithFirstBatch, 52),
+            (SnapshotContainsOrder, 0),
+            (BatchesAreResent, 5),
+        ] {
+            node::break_rules(&[rule]);
+            let found = std::iter::once(known).chain(0..SEEDS_MAX).find_map(|seed| {
+                Some((
+                    seed,
+                    run(Run { seed, omissions: less.clone(), ..Run::default() }).violation?,
+                ))
+            });
+            node::break_rules(&[]);
+            let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
+            let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
+            eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
+        }
+    }
+
+    #[cfg(debug_assertions)]
+    #[test]
+    #[ignore = "long run"]
+    fn mutants_of_fencing_are_detected() {
+        use node::Rule::*;
+        for (rule, expected) in [
+            (AllWitnessesAreConsulted, "know that its disk is stale"),
+            (OneWitnessFences, "know that its disk is stale"),
+            (OnlyActiveProcessIsRecorded, "its disk is not stale"),
+        ] {
+            node::break_rules(&[rule]);
+            expect_violation(runs_with_stale_disks(), rule, expected);
+            node::break_rules(&[]);
+        }
+    }
+
+    /// Breaks rules for blocked clients and subscribers. The simulator must detect the expected
+    /// violation; many seeds expose each one. `broken_rules.rs` has a dedicated scenario for each
+    /// of these rules, and also for rules that random runs rarely exercise.
+    #[cfg(debug_assertions)]
+    #[test]
+    #[ignore = "long run"]
+    fn mutants_of_waiters_and_subscribers_are_detected() {
+        use node::Rule::*;
+        for (rule, expected) in [
+            (OnlyBlockedClientsTimeOut, "an element was lost"),
+            (PopWithoutElementBlocksAgain, "a pop timed out too early"),
+            (KeysAreCheckedAfterSnapshot, "blocked on a non-empty queue"),
+            (RemainingElementWakesNextWaiter, "blocked on a non-empty queue"),
+            (SubscriptionBeginsAtApply, "subscriber"),
+            (SnapshotClosesSubscribers, "a gap"),
+        ] {
+            node::break_rules(&[rule]);
+            expect_violation(runs_with_actors(), rule, expected);
+            node::break_rules(&[]);
         }
     }
 }

@@ -127,37 +127,42 @@ fn each_data_command_has_a_case() {
     assert!(missing.is_empty(), "add large cases to memory.txt for {missing:?}");
 }
 
-#[test]
-#[ignore = "slow"]
-fn actual_memory_stays_within_a_factor_of_the_accounted_memory() {
-    let mut failures = Vec::new();
-    for case in cases() {
-        let (mut node, request) = prepared(case);
-        let (hash, data_bytes_max) = (node.store.state_hash(), node.store.memory_bytes() as u64);
-        // First run with a tight limit. A command that allocates before charging its budget is
-        // exposed by a high actual peak.
-        node.store.set_limits(Limits {
-            data_bytes_max,
-            working_bytes: SMALL_BYTES as u64,
-            ..Limits::default()
-        });
-        let (mut applied, mut real_bytes) = measured(&mut node, &request);
-        if applied.rejection.is_some() {
-            assert_eq!(node.store.state_hash(), hash, "{case}");
-            if real_bytes > FACTOR * SMALL_BYTES + FIXED_BYTES {
-                failures.push(format!("{case}: not aborted until {real_bytes} bytes"));
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn actual_memory_stays_within_a_factor_of_the_accounted_memory() {
+        let mut failures = Vec::new();
+        for case in cases() {
+            let (mut node, request) = prepared(case);
+            let (hash, data_bytes_max) =
+                (node.store.state_hash(), node.store.memory_bytes() as u64);
+            // First run with a tight limit. A command that allocates before charging its budget is
+            // exposed by a high actual peak.
+            node.store.set_limits(Limits {
+                data_bytes_max,
+                working_bytes: SMALL_BYTES as u64,
+                ..Limits::default()
+            });
+            let (mut applied, mut real_bytes) = measured(&mut node, &request);
+            if applied.rejection.is_some() {
+                assert_eq!(node.store.state_hash(), hash, "{case}");
+                if real_bytes > FACTOR * SMALL_BYTES + FIXED_BYTES {
+                    failures.push(format!("{case}: not aborted until {real_bytes} bytes"));
+                }
+                node.store.set_limits(Limits { working_bytes: 4 << 20, ..Limits::default() });
+                (applied, real_bytes) = measured(&mut node, &request);
             }
-            node.store.set_limits(Limits { working_bytes: 4 << 20, ..Limits::default() });
-            (applied, real_bytes) = measured(&mut node, &request);
+            let counted_bytes = applied.cost.peak_bytes;
+            if applied.reply.starts_with(b"-") {
+                failures.push(format!("{case}: {}", applied.reply.escape_ascii()));
+            } else if real_bytes > FACTOR * counted_bytes + FIXED_BYTES {
+                failures.push(format!(
+                    "{case}: allocates {real_bytes} bytes, but accounts for {counted_bytes}"
+                ));
+            }
         }
-        let counted_bytes = applied.cost.peak_bytes;
-        if applied.reply.starts_with(b"-") {
-            failures.push(format!("{case}: {}", applied.reply.escape_ascii()));
-        } else if real_bytes > FACTOR * counted_bytes + FIXED_BYTES {
-            failures.push(format!(
-                "{case}: allocates {real_bytes} bytes, but accounts for {counted_bytes}"
-            ));
-        }
+        assert!(failures.is_empty(), "{}", failures.join("\n"));
     }
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -109,98 +109,105 @@ fn flip_bit(site: &Site, host: &str, key: &str) {
     site.lab.output(host, &flip).unwrap();
 }
 
-#[test]
-#[ignore = "needs root"]
-fn unreadable_btrfs_blocks_lose_no_keys() {
-    let Some(site) = Site::new("btrfs", 3) else { return };
-    let format = format!(
-        "mkdir /var/lib/paxos && truncate -s 96M /var/lib/image && \
-         mkfs.btrfs -q --mixed /var/lib/image && {MOUNT_IMAGE}"
-    );
-    for host in ["n1", "n2", "n3"] {
-        if let Err(error) = site.lab.output(host, &format) {
-            return crate::skipped(&format!("cannot mount btrfs (Debian: btrfs-progs): {error}"));
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
+        let Some(site) = Site::new("rebuild", 3) else { return };
+        // A new node exits if its data directory is removed while it is still preallocating spare
+        // journal segments. Use small segments, which are preallocated immediately.
+        let inventory = site.open_inventory_with(SMALL_FILES);
+        let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+        ctl("up").expect(0);
+        ctl("call SET k kept").expect(0);
+        let text = fs::read_to_string(&inventory).unwrap();
+
+        // The leader loses its disk while another node is down.
+        ctl("member lead n1").expect(0);
+        ctl("stop -n n2 --yes").expect(0);
+        site.lab.output("n1", "rm -r /var/lib/paxos/*").unwrap();
+        site.until_status_shows(&inventory, 12, &["the data directory of n1 is gone"]);
+        ctl("member rebuild n1 --yes").expect(7).prints("a quorum needs 2 other caught-up voters");
+        ctl("start").expect(0);
+        ctl("member rebuild n1").expect(2).prints("is mounted");
+        assert_eq!(fs::read_to_string(&inventory).unwrap(), text);
+        ctl("member rebuild n1 --yes").expect(0).prints("redundancy restored");
+        ctl("member rebuild n1 --yes").expect(0).prints("No changes");
+
+        ctl("stop -n n2 --yes").expect(0);
+        let identity = |host| site.disk(host).join("var/lib/paxos/identity");
+        fs::write(identity("n2"), fs::read(identity("n3")).unwrap()).unwrap();
+        ctl("member rebuild n2 --yes").expect(7).prints("belong to another node");
+        site.lab.output("n2", "rm /var/lib/paxos/identity").unwrap();
+        ctl("status").expect(12).prints("member rebuild n2").never_prints("start -n n2");
+        site.interrupt_at_each_step(
+            &inventory,
+            &["member", "rebuild", "n2", "--yes"],
+            KILL_FIRST,
+            |_, _| (),
+        )
+        .expect(0);
+        assert_eq!(
+            fs::read_to_string(&inventory).unwrap(),
+            text.replace("id = 1", "id = 4").replace("id = 2", "id = 5")
+        );
+        site.lab.output("n2", "ls /var/lib/paxos/replaced-*/journal/segment-*").unwrap();
+        site.ctl(&inventory, &HEALTHY).expect(0).prints("can lose 1 node");
+        ctl("call -n n2 GET k").expect(0).prints("kept");
+        ctl("up").expect(0).prints("No changes");
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn unreadable_btrfs_blocks_lose_no_keys() {
+        let Some(site) = Site::new("btrfs", 3) else { return };
+        let format = format!(
+            "mkdir /var/lib/paxos && truncate -s 96M /var/lib/image && \
+             mkfs.btrfs -q --mixed /var/lib/image && {MOUNT_IMAGE}"
+        );
+        for host in ["n1", "n2", "n3"] {
+            if let Err(error) = site.lab.output(host, &format) {
+                return crate::skipped(&format!(
+                    "cannot mount btrfs (Debian: btrfs-progs): {error}"
+                ));
+            }
         }
-    }
-    let inventory = site.open_inventory_with(SMALL_FILES);
-    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
-    ctl("check -n n1").prints("/var/lib/paxos is on a copy-on-write file system");
-    ctl("up").expect(0);
-    site.write_keys("n1", "a", 300);
-    for host in ["n2", "n3"] {
-        assert_eq!(site.key_count(&inventory, host), 300);
-    }
-    ctl("stop --all --yes").expect(0);
-    for (host, key) in [("n1", "a50"), ("n2", "a150"), ("n3", "a250")] {
-        flip_bit(&site, host, key);
-    }
-    let recover = format!("recover --yes --accept-data-loss {}", site.lab.name());
-    let output = ctl(&format!("{recover} --out first.paxos")).expect(2).never_prints("all data");
-    output
-        .prints("(300 keys)")
-        .prints("Unreadable on n2: ")
-        .prints("segment-")
-        .prints("--accept-damage");
-    ctl(&format!("{recover} --accept-damage")).expect(0).prints("n1, n2, n3 is unreadable");
-    assert_eq!(site.key_count(&inventory, "n1"), 300);
+        let inventory = site.open_inventory_with(SMALL_FILES);
+        let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+        ctl("check -n n1").prints("/var/lib/paxos is on a copy-on-write file system");
+        ctl("up").expect(0);
+        site.write_keys("n1", "a", 300);
+        for host in ["n2", "n3"] {
+            assert_eq!(site.key_count(&inventory, host), 300);
+        }
+        ctl("stop --all --yes").expect(0);
+        for (host, key) in [("n1", "a50"), ("n2", "a150"), ("n3", "a250")] {
+            flip_bit(&site, host, key);
+        }
+        let recover = format!("recover --yes --accept-data-loss {}", site.lab.name());
+        let output =
+            ctl(&format!("{recover} --out first.paxos")).expect(2).never_prints("all data");
+        output
+            .prints("(300 keys)")
+            .prints("Unreadable on n2: ")
+            .prints("segment-")
+            .prints("--accept-damage");
+        ctl(&format!("{recover} --accept-damage")).expect(0).prints("n1, n2, n3 is unreadable");
+        assert_eq!(site.key_count(&inventory, "n1"), 300);
 
-    // As long as one disk is intact, the other nodes repair themselves.
-    site.write_keys("n3", "b", 300);
-    for host in ["n1", "n2"] {
-        assert_eq!(site.key_count(&inventory, host), 600);
+        // As long as one disk is intact, the other nodes repair themselves.
+        site.write_keys("n3", "b", 300);
+        for host in ["n1", "n2"] {
+            assert_eq!(site.key_count(&inventory, host), 600);
+        }
+        ctl("stop --all --yes").expect(0);
+        for host in ["n1", "n2"] {
+            flip_bit(&site, host, "b50");
+        }
+        ctl("start").expect(0);
+        site.until_status_shows(&inventory, 0, &["n1 repaired 1 corrupt file"]);
+        assert_eq!(site.key_count(&inventory, "n1"), 600);
     }
-    ctl("stop --all --yes").expect(0);
-    for host in ["n1", "n2"] {
-        flip_bit(&site, host, "b50");
-    }
-    ctl("start").expect(0);
-    site.until_status_shows(&inventory, 0, &["n1 repaired 1 corrupt file"]);
-    assert_eq!(site.key_count(&inventory, "n1"), 600);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
-    let Some(site) = Site::new("rebuild", 3) else { return };
-    // A new node exits if its data directory is removed while it is still preallocating spare
-    // journal segments. Use small segments, which are preallocated immediately.
-    let inventory = site.open_inventory_with(SMALL_FILES);
-    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
-    ctl("up").expect(0);
-    ctl("call SET k kept").expect(0);
-    let text = fs::read_to_string(&inventory).unwrap();
-
-    // The leader loses its disk while another node is down.
-    ctl("member lead n1").expect(0);
-    ctl("stop -n n2 --yes").expect(0);
-    site.lab.output("n1", "rm -r /var/lib/paxos/*").unwrap();
-    site.until_status_shows(&inventory, 12, &["the data directory of n1 is gone"]);
-    ctl("member rebuild n1 --yes").expect(7).prints("a quorum needs 2 other caught-up voters");
-    ctl("start").expect(0);
-    ctl("member rebuild n1").expect(2).prints("is mounted");
-    assert_eq!(fs::read_to_string(&inventory).unwrap(), text);
-    ctl("member rebuild n1 --yes").expect(0).prints("redundancy restored");
-    ctl("member rebuild n1 --yes").expect(0).prints("No changes");
-
-    ctl("stop -n n2 --yes").expect(0);
-    let identity = |host| site.disk(host).join("var/lib/paxos/identity");
-    fs::write(identity("n2"), fs::read(identity("n3")).unwrap()).unwrap();
-    ctl("member rebuild n2 --yes").expect(7).prints("belong to another node");
-    site.lab.output("n2", "rm /var/lib/paxos/identity").unwrap();
-    ctl("status").expect(12).prints("member rebuild n2").never_prints("start -n n2");
-    site.interrupt_at_each_step(
-        &inventory,
-        &["member", "rebuild", "n2", "--yes"],
-        KILL_FIRST,
-        |_, _| (),
-    )
-    .expect(0);
-    assert_eq!(
-        fs::read_to_string(&inventory).unwrap(),
-        text.replace("id = 1", "id = 4").replace("id = 2", "id = 5")
-    );
-    site.lab.output("n2", "ls /var/lib/paxos/replaced-*/journal/segment-*").unwrap();
-    site.ctl(&inventory, &HEALTHY).expect(0).prints("can lose 1 node");
-    ctl("call -n n2 GET k").expect(0).prints("kept");
-    ctl("up").expect(0).prints("No changes");
 }

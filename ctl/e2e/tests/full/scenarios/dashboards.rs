@@ -21,17 +21,19 @@ const PROMETHEUS_3: &str =
 /// The time range of the dashboards.
 const RANGE_SECONDS: u64 = 30 * 60;
 
-#[test]
-#[ignore = "needs root"]
-fn dashboards_work_with_a_plain_scrape_job() {
-    dashboards_work(PROMETHEUS_3, 1);
-}
-
 mod long_runs {
+    use super::*;
+
     #[test]
     #[ignore = "long run"]
     fn dashboards_work_with_a_scrape_every_minute() {
-        super::dashboards_work("prometheus", 60);
+        dashboards_work("prometheus", 60);
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn dashboards_work_with_a_plain_scrape_job() {
+        dashboards_work(PROMETHEUS_3, 1);
     }
 }
 

@@ -11,21 +11,25 @@ use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
 const DENIED: &str = "Permission denied";
 
-#[test]
-#[ignore = "needs root"]
-fn firewalls_and_rejected_logins_are_reported_and_destroy_leaves_no_data() {
-    let Some(site) = Site::new("cause", 4) else { return };
-    let cluster = Cluster::new(site);
-    cluster.skipping_is_not_suggested_for_a_new_cluster();
-    cluster.firewalls_are_reported_on_new_hosts();
-    cluster.firewalls_are_reported_while_nodes_run();
-    cluster.ctl("member lead n1").expect(0);
-    cluster.no_host_accepts_the_login();
-    cluster.leader_rejects_the_login();
-    cluster.ctl("stop --all --yes").expect(0);
-    cluster.ctl("restore --set-aside two.paxos --yes").expect(0);
-    cluster.firewall_on_a_new_member_is_reported();
-    cluster.destroy_removes_old_data();
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn firewalls_and_rejected_logins_are_reported_and_destroy_leaves_no_data() {
+        let Some(site) = Site::new("cause", 4) else { return };
+        let cluster = Cluster::new(site);
+        cluster.skipping_is_not_suggested_for_a_new_cluster();
+        cluster.firewalls_are_reported_on_new_hosts();
+        cluster.firewalls_are_reported_while_nodes_run();
+        cluster.ctl("member lead n1").expect(0);
+        cluster.no_host_accepts_the_login();
+        cluster.leader_rejects_the_login();
+        cluster.ctl("stop --all --yes").expect(0);
+        cluster.ctl("restore --set-aside two.paxos --yes").expect(0);
+        cluster.firewall_on_a_new_member_is_reported();
+        cluster.destroy_removes_old_data();
+    }
 }
 
 struct Cluster {

@@ -43,40 +43,45 @@ struct Round {
     gap: Duration,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
-async fn writes_resume_after_the_leaders_packets_are_dropped() {
-    let rounds = number_from_env("FAILOVER_DROPS").unwrap_or(3) as usize;
-    let Some(site) = Site::new("drop", 3) else { return };
-    // With the default timeouts, a busy machine can replace the leader before the test does.
-    let inventory = if is_strict() { site.lab.inventory() } else { site.open_inventory() };
-    site.ctl(&inventory, &["up", "--yes"]).expect(0);
-    let hosts = ["n1", "n2", "n3"];
-    let nodes = hosts.iter().map(|host| format!("{}:6379", site.address(host))).collect();
-    let mut target = Target::open(nodes);
-    target.timeout = CLIENT_TIMEOUT;
-    let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
-    let mut seen = Vec::new();
-    for round in 0..rounds {
-        // After three elections within a minute, the nodes wait twice as long before the next one.
-        // Restart all nodes every two rounds to reset the election count.
-        if round > 0 && round % ROUNDS_PER_RESTART == 0 {
-            site.ctl(&inventory, &["stop", "--all", "--yes"]).expect(0);
-            site.ctl(&inventory, &["up", "--yes"]).expect(0);
-        }
-        seen.push(drop_the_leader(&site, &inventory, &load).await);
-    }
-    let numbers =
-        |what: &str, of: fn(&Round) -> Duration| show_times(what, seen.iter().map(of).collect());
-    show("leader's packets dropped:");
-    numbers("  until the next leader started phase 1", |round| round.phase1_began);
-    numbers("  until it became the leader", |round| round.led);
-    let (median, worst) = numbers("  time without a write", |round| round.gap);
-    assert_within("median without a leader", median, Duration::from_millis(300));
-    assert_within("worst without a leader", worst, Duration::from_millis(800));
+mod long_runs {
+    use super::*;
 
-    target.timeout = TIMEOUT;
-    assert_no_lost_writes(load.stop().await, &target).await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn writes_resume_after_the_leaders_packets_are_dropped() {
+        let rounds = number_from_env("FAILOVER_DROPS").unwrap_or(3) as usize;
+        let Some(site) = Site::new("drop", 3) else { return };
+        // With the default timeouts, a busy machine can replace the leader before the test does.
+        let inventory = if is_strict() { site.lab.inventory() } else { site.open_inventory() };
+        site.ctl(&inventory, &["up", "--yes"]).expect(0);
+        let hosts = ["n1", "n2", "n3"];
+        let nodes = hosts.iter().map(|host| format!("{}:6379", site.address(host))).collect();
+        let mut target = Target::open(nodes);
+        target.timeout = CLIENT_TIMEOUT;
+        let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
+        let mut seen = Vec::new();
+        for round in 0..rounds {
+            // After three elections within a minute, the nodes wait twice as long before the next
+            // one. Restart all nodes every two rounds to reset the election count.
+            if round > 0 && round % ROUNDS_PER_RESTART == 0 {
+                site.ctl(&inventory, &["stop", "--all", "--yes"]).expect(0);
+                site.ctl(&inventory, &["up", "--yes"]).expect(0);
+            }
+            seen.push(drop_the_leader(&site, &inventory, &load).await);
+        }
+        let numbers = |what: &str, of: fn(&Round) -> Duration| {
+            show_times(what, seen.iter().map(of).collect())
+        };
+        show("leader's packets dropped:");
+        numbers("  until the next leader started phase 1", |round| round.phase1_began);
+        numbers("  until it became the leader", |round| round.led);
+        let (median, worst) = numbers("  time without a write", |round| round.gap);
+        assert_within("median without a leader", median, Duration::from_millis(300));
+        assert_within("worst without a leader", worst, Duration::from_millis(800));
+
+        target.timeout = TIMEOUT;
+        assert_no_lost_writes(load.stop().await, &target).await;
+    }
 }
 
 /// Drops the leader's packets until another node is the leader and writes resume.

@@ -76,67 +76,71 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
     assert!(site.lab.processes("n3", "paxos-node").unwrap().is_empty());
 }
 
-/// A rolling restart is interrupted in three ways. Each time, the node that was just restarted must
-/// keep its new release, and `paxosctl` must not restart any other node.
-#[test]
-#[ignore = "needs root"]
-fn interrupted_rolling_restart_changes_nothing_else() {
-    let Some(release) = Releases::new("rolling") else { return };
-    let Releases { site, inventory, .. } = &release;
-    site.ctl(inventory, &["up"]).expect(0);
+mod long_runs {
+    use super::*;
 
-    // First interruption: Ctrl-C while the first node catches up.
-    release.build("second");
-    let (tool, first) = release.up_until_a_restart();
-    kill_process(Pid::from_child(&tool), Signal::INT).unwrap();
-    let output = CommandOutput::of(tool.wait_with_output().unwrap()).expect(9);
-    assert!(
-        output.stderr.contains(&format!("{first} is running the new release and settings")),
-        "{}",
-        output.stderr
-    );
-    assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
-    site.ctl(inventory, &HEALTHY).expect(0);
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("2 nodes to restart");
+    /// A rolling restart is interrupted in three ways. Each time, the node that was just restarted
+    /// must keep its new release, and `paxosctl` must not restart any other node.
+    #[test]
+    #[ignore = "long run"]
+    fn interrupted_rolling_restart_changes_nothing_else() {
+        let Some(release) = Releases::new("rolling") else { return };
+        let Releases { site, inventory, .. } = &release;
+        site.ctl(inventory, &["up"]).expect(0);
 
-    // Second interruption: the operator lock is forcibly released while the `up` that holds it is
-    // still running. That `up` must stop, and must not reacquire the lock.
-    release.build("third");
-    let (tool, _) = release.up_until_a_restart();
-    kill_process(Pid::from_child(&tool), Signal::STOP).unwrap();
-    let released = site.ctl(inventory, &["debug", "lock", "release", "--yes"]);
-    kill_process(Pid::from_child(&tool), Signal::CONT).unwrap();
-    released.expect(0);
-    let output = CommandOutput::of(tool.wait_with_output().unwrap()).expect(9);
-    assert!(output.stderr.contains("the deployment is unconfirmed"), "{}", output.stderr);
-    assert!(
-        output.stderr.contains(
-            "the lock that this command held has expired or was removed by another operator"
-        ),
-        "{}",
-        output.stderr
-    );
-    assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
-    let shown = site.ctl(inventory, &["debug", "lock", "show"]).expect(0);
-    assert!(!shown.stdout.contains("held"), "{}", shown.stdout);
+        // First interruption: Ctrl-C while the first node catches up.
+        release.build("second");
+        let (tool, first) = release.up_until_a_restart();
+        kill_process(Pid::from_child(&tool), Signal::INT).unwrap();
+        let output = CommandOutput::of(tool.wait_with_output().unwrap()).expect(9);
+        assert!(
+            output.stderr.contains(&format!("{first} is running the new release and settings")),
+            "{}",
+            output.stderr
+        );
+        assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
+        site.ctl(inventory, &HEALTHY).expect(0);
+        site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("2 nodes to restart");
 
-    // Third interruption: another node dies just after a healthy node was restarted.
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0);
-    release.build("fourth");
-    let (tool, first) = release.up_until_a_restart();
-    let other = ["n1", "n2", "n3"].into_iter().find(|name| *name != first).unwrap();
-    site.kill_node(other);
-    let output = CommandOutput::of(tool.wait_with_output().unwrap());
-    assert!([4, 5, 9].contains(&output.code), "{output:?}");
-    assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
-    assert_eq!(
-        site.lab.processes(&first, "paxos-node").unwrap().len(),
-        1,
-        "the node is still running"
-    );
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0);
+        // Second interruption: the operator lock is forcibly released while the `up` that holds it
+        // is still running. That `up` must stop, and must not reacquire the lock.
+        release.build("third");
+        let (tool, _) = release.up_until_a_restart();
+        kill_process(Pid::from_child(&tool), Signal::STOP).unwrap();
+        let released = site.ctl(inventory, &["debug", "lock", "release", "--yes"]);
+        kill_process(Pid::from_child(&tool), Signal::CONT).unwrap();
+        released.expect(0);
+        let output = CommandOutput::of(tool.wait_with_output().unwrap()).expect(9);
+        assert!(output.stderr.contains("the deployment is unconfirmed"), "{}", output.stderr);
+        assert!(
+            output.stderr.contains(
+                "the lock that this command held has expired or was removed by another operator"
+            ),
+            "{}",
+            output.stderr
+        );
+        assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
+        let shown = site.ctl(inventory, &["debug", "lock", "show"]).expect(0);
+        assert!(!shown.stdout.contains("held"), "{}", shown.stdout);
+
+        // Third interruption: another node dies just after a healthy node was restarted.
+        site.ctl(inventory, &["up"]).expect(0);
+        site.ctl(inventory, &HEALTHY).expect(0);
+        release.build("fourth");
+        let (tool, first) = release.up_until_a_restart();
+        let other = ["n1", "n2", "n3"].into_iter().find(|name| *name != first).unwrap();
+        site.kill_node(other);
+        let output = CommandOutput::of(tool.wait_with_output().unwrap());
+        assert!([4, 5, 9].contains(&output.code), "{output:?}");
+        assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
+        assert_eq!(
+            site.lab.processes(&first, "paxos-node").unwrap().len(),
+            1,
+            "the node is still running"
+        );
+        site.ctl(inventory, &["up"]).expect(0);
+        site.ctl(inventory, &HEALTHY).expect(0);
+    }
 }
 
 /// If a new release fails to start, the node must roll back to the last confirmed release, even if

@@ -233,17 +233,6 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     verify_writes(load.stop().await, &cluster.target(&["n1", "n3"]), &[]).await;
 }
 
-/// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 has the address of no
-/// other current member. `up` must start n3 and give it the address of a current member.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
-async fn pitfall_113_member_returns_after_all_others_were_replaced() {
-    let Some(cluster) = replaced_while_n3_was_stopped("slept") else { return };
-    cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).prints("was given the address of");
-    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
-    assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
-}
-
 /// PITFALLS 113: only n3 and n5 are left. Together they are a quorum, but n3 was stopped when n5
 /// joined and does not have its address. There is no leader that `up` could query for the current
 /// members, so `up` itself must give n3 the address of n5.
@@ -269,7 +258,7 @@ fn replaced_while_n3_was_stopped(lab: &str) -> Option<Cluster> {
     for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5)] {
         cluster.write_host(new, id, new, "");
         let output = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-        output.prints("2 of 3 voters caught up").prints("n3 is down");
+        output.prints("2 of 3 voters caught up").prints("n3 is down").never_prints("4 voters");
     }
     assert_eq!(cluster.voters(), ["n3", "n4", "n5"]);
     // n3 knows only n1, n2 and itself. Check that the removed nodes n1 and n2 have stopped, so that
@@ -278,88 +267,6 @@ fn replaced_while_n3_was_stopped(lab: &str) -> Option<Cluster> {
         assert!(cluster.site.lab.processes(host, "paxos-node").unwrap().is_empty());
     }
     Some(cluster)
-}
-
-/// An unsafe change must be rejected with a message that suggests a fix. While the inventory and
-/// the membership differ, every command must suggest the same fix.
-#[test]
-#[ignore = "needs root"]
-fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
-    let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
-    // The inventory does not contain n4, so the error shows the lines to add.
-    let output = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
-    output.prints("error[USAGE] n4").prints("[[host]]").prints("id = 4");
-    cluster.ctl(&["member", "remove", "n9", "--yes"]).expect(2).prints("n3 (id 3)");
-    cluster.ctl(&["member", "remove", "n3"]).expect(2).prints("--yes");
-
-    // n4 is in the inventory, but is not a member yet. `up` must not start it, and every command
-    // must explain how to add it.
-    cluster.write_host("n4", 4, "n4", "role = \"learner\"\n");
-    cluster.expect_all_commands_report("member add n4");
-    assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
-    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).prints("member add n4");
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("not a member").prints("voter");
-    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
-
-    // Change a cluster setting. Repeating the command does nothing.
-    cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
-    cluster
-        .ctl(&["member", "settings", "--lease-ms", "80", "--yes"])
-        .expect(0)
-        .prints("No changes");
-    let version = e2e::binaries::store_version();
-    let settings =
-        format!("settings: leases of 80 ms, clock drift of 20 %, store version {version}");
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).prints(&settings);
-
-    // While one voter is down, no other voter may be removed, but a learner may be added. First
-    // transfer leadership to n2 and back, so that the audit log contains a transfer to n1.
-    cluster.ctl(&["member", "lead", "n2"]).expect(0);
-    cluster.ctl(&["member", "lead", "n1"]).expect(0);
-    cluster.site.kill_node("n3");
-    let output = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
-    output.prints("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
-    cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).prints("n3 is down");
-    cluster
-        .ctl(&["member", "lead", "n4"])
-        .expect(2)
-        .prints("is a learner and cannot become the leader");
-    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).prints("role = \"voter\"");
-    let text = cluster.text().replace("role = \"learner\"", "role = \"voter\"");
-    fs::write(&cluster.inventory, text).unwrap();
-    cluster.ctl(&["status", "-o", "wide"]).expect(12).prints("member promote n4");
-    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(0).prints("3 of 4 voters caught up");
-
-    // A dead voter may be removed. Its host is still reachable, but the node must not start again.
-    let with_n3 = cluster.text();
-    let output = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
-    output.prints("redundancy: 3 of 3 voters caught up").prints("id 3 will never be reused");
-    // Another operator still has n3 in the inventory.
-    fs::write(&cluster.inventory, &with_n3).unwrap();
-    let tombstone = cluster.site.lab.output("n3", "cat /var/lib/paxos/tombstone").unwrap();
-    assert!(tombstone.contains("removed by configuration"), "{tombstone}");
-    cluster.expect_all_commands_report("n3 (id 3) was removed");
-    assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
-    // While all nodes are stopped, no node can tell `up` that n3 was removed. `up` must still not
-    // start n3 (PITFALLS 91).
-    cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
-    cluster.ctl(&["up"]).expect(0).prints("n3 (id 3) was removed");
-    assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
-    cluster
-        .ctl(&["up", "--dry-run", "--detailed-exitcode"])
-        .expect(10)
-        .prints("n3 (id 3) was removed");
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("removed");
-    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).prints("be reused");
-    cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).prints("No changes");
-    cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).prints("delete its [[host]] now");
-    assert_eq!(cluster.text(), with_n3);
-    cluster
-        .ctl(&["member", "remove", "n3", "--yes"])
-        .expect(0)
-        .prints("commented out the [[host]]");
-    let audit = cluster.ctl(&["debug", "audit"]).expect(0);
-    audit.prints("member add n4").prints("member remove n3").prints("member lead n1");
 }
 
 /// Removing a member must warn if a learner is down, because after a restart that learner would
@@ -435,12 +342,6 @@ fn follow_the_advice_for_a_lost_host(purpose: &str, is_deleted: bool) {
     assert_eq!(cluster.voters(), ["n1", "n2", "n4"]);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn advice_for_a_lost_host_that_left_the_inventory_leads_to_its_replacement() {
-    follow_the_advice_for_a_lost_host("deleted", true);
-}
-
 mod long_runs {
     use super::*;
 
@@ -450,8 +351,8 @@ mod long_runs {
         follow_the_advice_for_a_lost_host("lost", false);
     }
 
-    /// Three hosts are replaced by three others: first the leader, then a running follower, then a dead
-    /// one.
+    /// Three hosts are replaced by three others: first the leader, then a running follower, then a
+    /// dead one.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
     async fn three_hosts_are_replaced_by_three_others_under_load() {
@@ -488,9 +389,116 @@ mod long_runs {
         cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).prints("No changes");
         cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
         // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
-        // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed. Both errors
-        // mean that the command was not executed.
+        // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed.
+        // Both errors mean that the command was not executed.
         let target = cluster.target(&["n4", "n5", "n6"]);
         verify_writes(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
+    }
+
+    /// An unsafe change must be rejected with a message that suggests a fix. While the inventory
+    /// and the membership differ, every command must suggest the same fix.
+    #[test]
+    #[ignore = "long run"]
+    fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
+        let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
+        // The inventory does not contain n4, so the error shows the lines to add.
+        let output = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
+        output.prints("error[USAGE] n4").prints("[[host]]").prints("id = 4");
+        cluster.ctl(&["member", "remove", "n9", "--yes"]).expect(2).prints("n3 (id 3)");
+        cluster.ctl(&["member", "remove", "n3"]).expect(2).prints("--yes");
+
+        // n4 is in the inventory, but is not a member yet. `up` must not start it, and every
+        // command must explain how to add it.
+        cluster.write_host("n4", 4, "n4", "role = \"learner\"\n");
+        cluster.expect_all_commands_report("member add n4");
+        assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
+        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).prints("member add n4");
+        cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("not a member").prints("voter");
+        cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
+
+        // Change a cluster setting. Repeating the command does nothing.
+        cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
+        cluster
+            .ctl(&["member", "settings", "--lease-ms", "80", "--yes"])
+            .expect(0)
+            .prints("No changes");
+        let version = e2e::binaries::store_version();
+        let settings =
+            format!("settings: leases of 80 ms, clock drift of 20 %, store version {version}");
+        cluster.ctl(&["status", "-o", "wide"]).expect(0).prints(&settings);
+
+        // While one voter is down, no other voter may be removed, but a learner may be added. First
+        // transfer leadership to n2 and back, so that the audit log contains a transfer to n1.
+        cluster.ctl(&["member", "lead", "n2"]).expect(0);
+        cluster.ctl(&["member", "lead", "n1"]).expect(0);
+        cluster.site.kill_node("n3");
+        let output = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
+        output
+            .prints("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
+        cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).prints("n3 is down");
+        cluster
+            .ctl(&["member", "lead", "n4"])
+            .expect(2)
+            .prints("is a learner and cannot become the leader");
+        cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).prints("role = \"voter\"");
+        let text = cluster.text().replace("role = \"learner\"", "role = \"voter\"");
+        fs::write(&cluster.inventory, text).unwrap();
+        cluster.ctl(&["status", "-o", "wide"]).expect(12).prints("member promote n4");
+        cluster
+            .ctl(&["member", "promote", "n4", "--yes"])
+            .expect(0)
+            .prints("3 of 4 voters caught up");
+
+        // A dead voter may be removed. Its host is still reachable, but the node must not start
+        // again.
+        let with_n3 = cluster.text();
+        let output = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
+        output.prints("redundancy: 3 of 3 voters caught up").prints("id 3 will never be reused");
+        // Another operator still has n3 in the inventory.
+        fs::write(&cluster.inventory, &with_n3).unwrap();
+        let tombstone = cluster.site.lab.output("n3", "cat /var/lib/paxos/tombstone").unwrap();
+        assert!(tombstone.contains("removed by configuration"), "{tombstone}");
+        cluster.expect_all_commands_report("n3 (id 3) was removed");
+        assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
+        // While all nodes are stopped, no node can tell `up` that n3 was removed. `up` must still
+        // not start n3 (PITFALLS 91).
+        cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
+        cluster.ctl(&["up"]).expect(0).prints("n3 (id 3) was removed");
+        assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
+        cluster
+            .ctl(&["up", "--dry-run", "--detailed-exitcode"])
+            .expect(10)
+            .prints("n3 (id 3) was removed");
+        cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("removed");
+        cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).prints("be reused");
+        cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).prints("No changes");
+        cluster
+            .ctl(&["member", "remove", "3", "--yes"])
+            .expect(0)
+            .prints("delete its [[host]] now");
+        assert_eq!(cluster.text(), with_n3);
+        cluster
+            .ctl(&["member", "remove", "n3", "--yes"])
+            .expect(0)
+            .prints("commented out the [[host]]");
+        let audit = cluster.ctl(&["debug", "audit"]).expect(0);
+        audit.prints("member add n4").prints("member remove n3").prints("member lead n1");
+    }
+
+    /// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 has the address of
+    /// no other current member. `up` must start n3 and give it the address of a current member.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn pitfall_113_member_returns_after_all_others_were_replaced() {
+        let Some(cluster) = replaced_while_n3_was_stopped("slept") else { return };
+        cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).prints("was given the address of");
+        cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
+        assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn advice_for_a_lost_host_that_left_the_inventory_leads_to_its_replacement() {
+        follow_the_advice_for_a_lost_host("deleted", true);
     }
 }

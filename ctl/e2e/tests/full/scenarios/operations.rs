@@ -313,53 +313,58 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     output.prints("n3  start the node").prints("done, except on n2");
 }
 
-/// PITFALLS 96: `up` must compare the running process with the release, not just the files. If a
-/// new release fails to start, the node must roll back to its previous release.
-#[test]
-#[ignore = "needs root"]
-fn a_new_release_replaces_the_running_one_node_by_node() {
-    let Some(release) = Releases::new("release") else { return };
-    let Releases { site, inventory, .. } = &release;
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &["call", "SET", "k", "v"]).expect(0);
+mod long_runs {
+    use super::*;
 
-    release.build("another build");
-    site.ctl(inventory, &HEALTHY).expect(0);
-    site.ctl(inventory, &["up", "--dry-run"])
-        .expect(0)
-        .prints("3 nodes to restart, 1 leadership transfer. Quorum is maintained");
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
-    assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
-    interrupted_rollback_is_the_next_step(site, inventory);
-    plan_warns_of_a_restart_that_would_lose_the_quorum(site, inventory);
+    /// PITFALLS 96: `up` must compare the running process with the release, not just the files. If
+    /// a new release fails to start, the node must roll back to its previous release.
+    #[test]
+    #[ignore = "long run"]
+    fn a_new_release_replaces_the_running_one_node_by_node() {
+        let Some(release) = Releases::new("release") else { return };
+        let Releases { site, inventory, .. } = &release;
+        site.ctl(inventory, &["up"]).expect(0);
+        site.ctl(inventory, &["call", "SET", "k", "v"]).expect(0);
 
-    // PITFALLS 67: a command in the log may crash all nodes, and do so again on every restart. Even
-    // with no node running, `up` must be able to install a fixed release on the existing data.
-    for host in site.lab.host_names() {
-        site.kill_node(&host);
+        release.build("another build");
+        site.ctl(inventory, &HEALTHY).expect(0);
+        site.ctl(inventory, &["up", "--dry-run"])
+            .expect(0)
+            .prints("3 nodes to restart, 1 leadership transfer. Quorum is maintained");
+        site.ctl(inventory, &["up"]).expect(0);
+        site.ctl(inventory, &["up"]).expect(0).prints("No changes");
+        assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+        interrupted_rollback_is_the_next_step(site, inventory);
+        plan_warns_of_a_restart_that_would_lose_the_quorum(site, inventory);
+
+        // PITFALLS 67: a command in the log may crash all nodes, and do so again on every restart.
+        // Even with no node running, `up` must be able to install a fixed release on the existing
+        // data.
+        for host in site.lab.host_names() {
+            site.kill_node(&host);
+        }
+        release.build("a build that fixes the crash");
+        site.ctl(inventory, &["up"]).expect(0);
+        site.ctl(inventory, &HEALTHY).expect(0);
+        assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+
+        // Install a binary that handles `--version` but fails to start. The first node to be
+        // upgraded must roll back to its previous release, the other nodes must not be changed, and
+        // the cluster must keep serving clients.
+        if release.build_broken_release().is_none() {
+            return;
+        }
+        let output = site.ctl(inventory, &["up"]).expect(9);
+        assert!(output.stderr.contains("rolled back to"), "{}", output.stderr);
+        assert_eq!(output.stderr.matches("command again").count(), 1, "{}", output.stderr);
+        assert!(
+            output.stderr.contains("I will not run"),
+            "the output of the failed node is missing: {}",
+            output.stderr
+        );
+        site.ctl(inventory, &HEALTHY).expect(0);
+        assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
     }
-    release.build("a build that fixes the crash");
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0);
-    assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
-
-    // Install a binary that handles `--version` but fails to start. The first node to be upgraded
-    // must roll back to its previous release, the other nodes must not be changed, and the cluster
-    // must keep serving clients.
-    if release.build_broken_release().is_none() {
-        return;
-    }
-    let output = site.ctl(inventory, &["up"]).expect(9);
-    assert!(output.stderr.contains("rolled back to"), "{}", output.stderr);
-    assert_eq!(output.stderr.matches("command again").count(), 1, "{}", output.stderr);
-    assert!(
-        output.stderr.contains("I will not run"),
-        "the output of the failed node is missing: {}",
-        output.stderr
-    );
-    site.ctl(inventory, &HEALTHY).expect(0);
-    assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
 fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {

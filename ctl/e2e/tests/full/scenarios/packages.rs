@@ -165,58 +165,63 @@ fn shipped_crate_without_a_notice_is_an_error() {
     CommandOutput::of(notices.output().unwrap()).expect(0).prints("Copyright Ann");
 }
 
-/// With `cargo xtask test-dist`, the host that joins has the other architecture.
-#[test]
-#[ignore = "needs root"]
-fn release_has_one_name_on_all_hosts_through_join_upgrade_and_rollback() {
-    let Some(site) = Site::new("packed", 3) else { return };
-    let at = site.directory.path().display();
-    let other = copy_binaries(site.directory.path());
-    let emulate = |arch| Emulation::start(&site, "n3", arch, &site.path("programs").join(arch));
-    let _emulation = other.as_deref().map(emulate);
-    let inventory = site.open_inventory();
-    let ctl = |args: &[&str]| {
-        let mut command = Command::new(site.path(&format!("paxosctl-{ARCH}")));
-        command.env("XDG_CACHE_HOME", site.path("cache")).current_dir(&site.directory);
-        CommandOutput::of(command.arg("-i").arg(&inventory).args(args).output().unwrap()).expect(0)
-    };
-    let pack = || {
-        sh(&format!("{}/ctl/xtask/scripts/carry {at}/programs {at}", checkout().display()));
-        let version = ctl(&["--version"]).stdout;
-        version.split_once(", node ").expect("a release").1[..12].to_owned()
-    };
-    let hosts_run = |releases: [&str; 3]| {
-        let status = ctl(&[&HEALTHY[..], &["-o", "wide-json"]].concat()).json();
-        assert_eq!(status["hosts"][2]["facts"]["arch"], other.as_deref().unwrap_or(ARCH));
-        for (index, release) in releases.into_iter().enumerate() {
-            let (host, row) = (&status["hosts"][index], &status["rows"][index]);
-            assert_eq!(host["facts"]["process"]["release"], release);
-            assert!(host["changed"].is_null(), "{host}");
-            assert_eq!(row["version"], format!("{}+{release}", env!("CARGO_PKG_VERSION")));
-            assert_eq!(row["version_drift"], release != releases[0]);
+mod long_runs {
+    use super::*;
+
+    /// With `cargo xtask test-dist`, the host that joins has the other architecture.
+    #[test]
+    #[ignore = "long run"]
+    fn release_has_one_name_on_all_hosts_through_join_upgrade_and_rollback() {
+        let Some(site) = Site::new("packed", 3) else { return };
+        let at = site.directory.path().display();
+        let other = copy_binaries(site.directory.path());
+        let emulate = |arch| Emulation::start(&site, "n3", arch, &site.path("programs").join(arch));
+        let _emulation = other.as_deref().map(emulate);
+        let inventory = site.open_inventory();
+        let ctl = |args: &[&str]| {
+            let mut command = Command::new(site.path(&format!("paxosctl-{ARCH}")));
+            command.env("XDG_CACHE_HOME", site.path("cache")).current_dir(&site.directory);
+            CommandOutput::of(command.arg("-i").arg(&inventory).args(args).output().unwrap())
+                .expect(0)
+        };
+        let pack = || {
+            sh(&format!("{}/ctl/xtask/scripts/carry {at}/programs {at}", checkout().display()));
+            let version = ctl(&["--version"]).stdout;
+            version.split_once(", node ").expect("a release").1[..12].to_owned()
+        };
+        let hosts_run = |releases: [&str; 3]| {
+            let status = ctl(&[&HEALTHY[..], &["-o", "wide-json"]].concat()).json();
+            assert_eq!(status["hosts"][2]["facts"]["arch"], other.as_deref().unwrap_or(ARCH));
+            for (index, release) in releases.into_iter().enumerate() {
+                let (host, row) = (&status["hosts"][index], &status["rows"][index]);
+                assert_eq!(host["facts"]["process"]["release"], release);
+                assert!(host["changed"].is_null(), "{host}");
+                assert_eq!(row["version"], format!("{}+{release}", env!("CARGO_PKG_VERSION")));
+                assert_eq!(row["version_drift"], release != releases[0]);
+            }
+        };
+
+        let first = pack();
+        let three_hosts = fs::read_to_string(&inventory).unwrap();
+        fs::write(&inventory, three_hosts.rsplit_once("[[host]]").unwrap().0).unwrap();
+        ctl(&["up", "--yes"]);
+        ctl(&["call", "SET", "greeting", "hello"]);
+        fs::write(&inventory, three_hosts).unwrap();
+        if other.is_some() {
+            let output = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
+            output.prints("built without binaries for it").prints("make dist");
         }
-    };
+        ctl(&["member", "add", "n3", "--yes", "-v"]).prints("is now a voter");
+        hosts_run([&first, &first, &first]);
+        ctl(&["up"]).prints("No changes");
 
-    let first = pack();
-    let three_hosts = fs::read_to_string(&inventory).unwrap();
-    fs::write(&inventory, three_hosts.rsplit_once("[[host]]").unwrap().0).unwrap();
-    ctl(&["up", "--yes"]);
-    ctl(&["call", "SET", "greeting", "hello"]);
-    fs::write(&inventory, three_hosts).unwrap();
-    if other.is_some() {
-        let output = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
-        output.prints("built without binaries for it").prints("make dist");
+        sh(&format!("echo second | tee -a {at}/programs/*/paxos-*"));
+        let second = pack();
+        assert_ne!(first, second);
+        ctl(&["up", "--yes", "-n", "n3"]);
+        hosts_run([&first, &first, &second]);
+        ctl(&["rollback", "--yes"]);
+        hosts_run([&first, &first, &first]);
+        ctl(&["call", "-n", "n3", "GET", "greeting"]).prints("hello");
     }
-    ctl(&["member", "add", "n3", "--yes", "-v"]).prints("is now a voter");
-    hosts_run([&first, &first, &first]);
-    ctl(&["up"]).prints("No changes");
-
-    sh(&format!("echo second | tee -a {at}/programs/*/paxos-*"));
-    let second = pack();
-    assert_ne!(first, second);
-    ctl(&["up", "--yes", "-n", "n3"]);
-    hosts_run([&first, &first, &second]);
-    ctl(&["rollback", "--yes"]);
-    hosts_run([&first, &first, &first]);
-    ctl(&["call", "-n", "n3", "GET", "greeting"]).prints("hello");
 }

@@ -39,12 +39,6 @@ fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
     replace_a_member(&MIXES[0], EVERY_OTHER_STEP);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
-    restore_and_recover(&MIXES[0], EVERY_OTHER_STEP);
-}
-
 mod long_runs {
     use super::*;
 
@@ -70,6 +64,12 @@ mod long_runs {
         restore_and_recover(&MIXES[0], KILL_FIRST);
         restore_and_recover(&MIXES[1], DROP_SSH_FIRST);
         restore_and_recover(&MIXES[2], KILL_FIRST);
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
+        restore_and_recover(&MIXES[0], EVERY_OTHER_STEP);
     }
 }
 

@@ -224,38 +224,42 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     site.ctl(inventory, &HEALTHY).expect(0);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn cron_starts_the_nodes_where_there_is_no_systemd() {
-    let Some(site) = Site::new("cron", 3) else { return };
-    let inventory = &site.open_inventory();
-    site.ctl(inventory, &["check", "-v"]).prints("cron starts the node at boot");
-    site.ctl(inventory, &["up"]).expect(0);
-    show("cron", power_failure(&site, inventory));
-    node_returns_after_sigterm(&site);
-    let pid = node(&site, "n1").unwrap();
-    assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
-    eventually("the node is restarted", || node(&site, "n1").filter(|new| *new != pid));
+mod long_runs {
+    use super::*;
 
-    site.ctl(inventory, &HEALTHY).expect(0);
-    site.lab.output("n2", "truncate -s 40 /opt/paxos/state.json").unwrap();
-    for verb in ["status", "check"] {
-        site.ctl(inventory, &[verb]).prints("state.json on n2 was modified");
+    #[test]
+    #[ignore = "long run"]
+    fn cron_starts_the_nodes_where_there_is_no_systemd() {
+        let Some(site) = Site::new("cron", 3) else { return };
+        let inventory = &site.open_inventory();
+        site.ctl(inventory, &["check", "-v"]).prints("cron starts the node at boot");
+        site.ctl(inventory, &["up"]).expect(0);
+        show("cron", power_failure(&site, inventory));
+        node_returns_after_sigterm(&site);
+        let pid = node(&site, "n1").unwrap();
+        assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
+        eventually("the node is restarted", || node(&site, "n1").filter(|new| *new != pid));
+
+        site.ctl(inventory, &HEALTHY).expect(0);
+        site.lab.output("n2", "truncate -s 40 /opt/paxos/state.json").unwrap();
+        for verb in ["status", "check"] {
+            site.ctl(inventory, &[verb]).prints("state.json on n2 was modified");
+        }
+        site.ctl(inventory, &["status", "--no-ssh"]).prints("the files of n2 are corrupt");
+        site.ctl(inventory, &["up", "--yes"]).expect(0);
+        site.ctl(inventory, &["status", "--no-ssh"]).never_prints("are corrupt");
+
+        // This host has no systemd, so it cannot enforce a memory limit. The plan must be rejected.
+        let limited = &site.lab.dir().join("limited.toml");
+        let text = fs::read_to_string(inventory).unwrap();
+        let limits = "[defaults.limits]\nmemory_max = \"700M\"\n\n[[host]]";
+        fs::write(limited, text.replacen("[[host]]", limits, 1)).unwrap();
+        site.ctl(limited, &["up", "--dry-run"]).expect(2).prints("memory_max requires a systemd");
+
+        lost_cluster_needs_a_restore(&site, inventory);
+        let name = site.lab.name();
+        site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
+        assert_eq!(site.lab.output("n1", "cat /mnt/cron/paxos").unwrap(), "");
+        site.ctl(inventory, &["up", "--dry-run"]).expect(0).never_prints("--allow");
     }
-    site.ctl(inventory, &["status", "--no-ssh"]).prints("the files of n2 are corrupt");
-    site.ctl(inventory, &["up", "--yes"]).expect(0);
-    site.ctl(inventory, &["status", "--no-ssh"]).never_prints("are corrupt");
-
-    // This host has no systemd, so it cannot enforce a memory limit. The plan must be rejected.
-    let limited = &site.lab.dir().join("limited.toml");
-    let text = fs::read_to_string(inventory).unwrap();
-    let limits = "[defaults.limits]\nmemory_max = \"700M\"\n\n[[host]]";
-    fs::write(limited, text.replacen("[[host]]", limits, 1)).unwrap();
-    site.ctl(limited, &["up", "--dry-run"]).expect(2).prints("memory_max requires a systemd");
-
-    lost_cluster_needs_a_restore(&site, inventory);
-    let name = site.lab.name();
-    site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
-    assert_eq!(site.lab.output("n1", "cat /mnt/cron/paxos").unwrap(), "");
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).never_prints("--allow");
 }

@@ -32,90 +32,100 @@ const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 /// A node keeps an old snapshot for a peer until the peer has made no progress for this long.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
-async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
-    let Some(site) = Site::new("thin", 3) else { return };
-    let inventory = site.open_inventory_with(SMALL_FILES);
-    site.ctl(&inventory, &["up", "--yes"]).expect(0);
-    let leader = eventually("a leader", || leader(&site.status(&inventory)));
-    let far = *HOSTS.iter().find(|host| **host != leader).expect("three hosts");
-    // Clients use only the other two nodes, because the follower behind the slow link cannot serve
-    // until it has the data.
-    let near = HOSTS.iter().filter(|host| **host != far);
-    let target = Target::open(near.map(|host| format!("{}:6379", site.address(host))).collect());
+mod long_runs {
+    use super::*;
 
-    // The follower is down, so it misses all data that is written now.
-    assert_eq!(site.kill_node(far), 1);
-    fill(&target).await;
-    for host in HOSTS.iter().filter(|host| **host != far) {
-        site.lab.output(host, super::backup::SNAPSHOT).unwrap();
-    }
-    let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
-    let without = writes_per_second(&load, Duration::from_secs(5)).await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
+        let Some(site) = Site::new("thin", 3) else { return };
+        let inventory = site.open_inventory_with(SMALL_FILES);
+        site.ctl(&inventory, &["up", "--yes"]).expect(0);
+        let leader = eventually("a leader", || leader(&site.status(&inventory)));
+        let far = *HOSTS.iter().find(|host| **host != leader).expect("three hosts");
+        // Clients use only the other two nodes, because the follower behind the slow link cannot
+        // serve until it has the data.
+        let near = HOSTS.iter().filter(|host| **host != far);
+        let target =
+            Target::open(near.map(|host| format!("{}:6379", site.address(host))).collect());
 
-    let queue = format!("tbf rate {}bit burst 64kb latency 200ms", LINK_BYTES_PER_S * 8);
-    if !change_queues(&site, far, "replace", &queue) {
-        return skipped("tc cannot throttle a link (Debian: iproute2; kernel module: sch_tbf)");
-    }
-    site.start_node(far);
-    let (began, writes) = (Instant::now(), load.stats().total().writes_ok);
-    let incoming = || incoming_bytes(&site, far);
-    until("a third of the snapshot", async || incoming() > SNAPSHOT_BYTES_MIN / 3).await;
-    let before_cut = incoming();
-
-    let (cut_at, cut_writes) = (Instant::now(), load.stats().total().writes_ok);
-    site.partition(far);
-    until("the other nodes accept writes during the partition", async || {
-        load.stats().total().writes_ok > cut_writes
-    })
-    .await;
-    // Wait until the snapshot file on the follower's host no longer grows. The host may still write
-    // data that arrived before the interruption.
-    let mut in_cut = before_cut;
-    loop {
-        tokio::time::sleep(CUT / 4).await;
-        let before = std::mem::replace(&mut in_cut, incoming());
-        if before == in_cut && cut_at.elapsed() >= CUT {
-            break;
+        // The follower is down, so it misses all data that is written now.
+        assert_eq!(site.kill_node(far), 1);
+        fill(&target).await;
+        for host in HOSTS.iter().filter(|host| **host != far) {
+            site.lab.output(host, crate::scenarios::backup::SNAPSHOT).unwrap();
         }
-    }
-    site.heal(far);
-    let is_brief = cut_at.elapsed() < STREAM_TIMEOUT;
-    // The follower keeps the part of the snapshot that it received before the interruption, so the
-    // file must keep growing from its current size until the snapshot is complete.
-    until("the transfer resumes", async || {
-        let (now, is_there) = (incoming(), installed_bytes(&site, far) > 0);
-        assert!(now >= in_cut || is_there || !is_brief, "{now} bytes are left of {in_cut}");
-        now > in_cut + (2 << 20) || is_there
-    })
-    .await;
-    let meanwhile =
-        (load.stats().total().writes_ok - writes) as f64 / began.elapsed().as_secs_f64();
+        let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
+        let without = writes_per_second(&load, Duration::from_secs(5)).await;
 
-    // Write more than the link can carry, until `status` reports that writers are throttled.
-    let heavy = overwrite(&target);
-    let (hint, status) = await_throttling(&site, &inventory, far).await;
-    heavy.abort();
-    until("the snapshot", async || installed_bytes(&site, far) >= SNAPSHOT_BYTES_MIN).await;
-    let took = began.elapsed();
-    until("the end of the throttling", async || throttle_hint(&site.status(&inventory)).is_none())
+        let queue = format!("tbf rate {}bit burst 64kb latency 200ms", LINK_BYTES_PER_S * 8);
+        if !change_queues(&site, far, "replace", &queue) {
+            return skipped("tc cannot throttle a link (Debian: iproute2; kernel module: sch_tbf)");
+        }
+        site.start_node(far);
+        let (began, writes) = (Instant::now(), load.stats().total().writes_ok);
+        let incoming = || incoming_bytes(&site, far);
+        until("a third of the snapshot", async || incoming() > SNAPSHOT_BYTES_MIN / 3).await;
+        let before_cut = incoming();
+
+        let (cut_at, cut_writes) = (Instant::now(), load.stats().total().writes_ok);
+        site.partition(far);
+        until("the other nodes accept writes during the partition", async || {
+            load.stats().total().writes_ok > cut_writes
+        })
         .await;
-    show(&format!(
-        "a snapshot of {} MiB over {} MB/s with a partition of {CUT:?}: installed after {:.0} s; \
-         {meanwhile:.0} writes/s meanwhile, {without:.0} without ({:.2}); then: {hint}; the \
-         leader: {status}",
-        installed_bytes(&site, far) >> 20,
-        LINK_BYTES_PER_S / 1_000_000,
-        took.as_secs_f64(),
-        meanwhile / without,
-    ));
-    assert!(meanwhile * 3.0 > without, "the snapshot slows down the writes too much");
-    assert!(took.as_secs() >= SNAPSHOT_BYTES_MIN / LINK_BYTES_PER_S, "the link was not throttled");
+        // Wait until the snapshot file on the follower's host no longer grows. The host may still
+        // write data that arrived before the interruption.
+        let mut in_cut = before_cut;
+        loop {
+            tokio::time::sleep(CUT / 4).await;
+            let before = std::mem::replace(&mut in_cut, incoming());
+            if before == in_cut && cut_at.elapsed() >= CUT {
+                break;
+            }
+        }
+        site.heal(far);
+        let is_brief = cut_at.elapsed() < STREAM_TIMEOUT;
+        // The follower keeps the part of the snapshot that it received before the interruption, so
+        // the file must keep growing from its current size until the snapshot is complete.
+        until("the transfer resumes", async || {
+            let (now, is_there) = (incoming(), installed_bytes(&site, far) > 0);
+            assert!(now >= in_cut || is_there || !is_brief, "{now} bytes are left of {in_cut}");
+            now > in_cut + (2 << 20) || is_there
+        })
+        .await;
+        let meanwhile =
+            (load.stats().total().writes_ok - writes) as f64 / began.elapsed().as_secs_f64();
 
-    assert!(change_queues(&site, far, "delete", ""));
-    until("a healthy cluster", async || site.ctl(&inventory, &["status"]).code == 0).await;
-    assert_no_lost_writes(load.stop().await, &target).await;
+        // Write more than the link can carry, until `status` reports that writers are throttled.
+        let heavy = overwrite(&target);
+        let (hint, status) = await_throttling(&site, &inventory, far).await;
+        heavy.abort();
+        until("the snapshot", async || installed_bytes(&site, far) >= SNAPSHOT_BYTES_MIN).await;
+        let took = began.elapsed();
+        until("the end of the throttling", async || {
+            throttle_hint(&site.status(&inventory)).is_none()
+        })
+        .await;
+        show(&format!(
+            "a snapshot of {} MiB over {} MB/s with a partition of {CUT:?}: installed after \
+             {:.0} s; {meanwhile:.0} writes/s meanwhile, {without:.0} without ({:.2}); then: \
+             {hint}; the leader: {status}",
+            installed_bytes(&site, far) >> 20,
+            LINK_BYTES_PER_S / 1_000_000,
+            took.as_secs_f64(),
+            meanwhile / without,
+        ));
+        assert!(meanwhile * 3.0 > without, "the snapshot slows down the writes too much");
+        assert!(
+            took.as_secs() >= SNAPSHOT_BYTES_MIN / LINK_BYTES_PER_S,
+            "the link was not throttled"
+        );
+
+        assert!(change_queues(&site, far, "delete", ""));
+        until("a healthy cluster", async || site.ctl(&inventory, &["status"]).code == 0).await;
+        assert_no_lost_writes(load.stop().await, &target).await;
+    }
 }
 
 /// Changes the `tc` queues at both ends of a host's network link. A queue limits the rate in one

@@ -61,45 +61,52 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     all
 }
 
-#[test]
-#[ignore = "needs root"]
-fn clusters_with_the_same_name_do_not_affect_each_other() {
-    let Some(site) = Site::new("twins", 3) else { return };
-    fs::create_dir_all(site.path("work/bk")).unwrap();
-    let production = Cluster::init(&site, "production.toml", &["n1"]);
-    production.ctl("up").expect(0);
-    production.ctl("call SET city Gouda").expect(0);
-    production.ctl("monitor render").expect(0);
-    let backup = production.write_files();
-    let staging = Cluster::init(&site, "staging.toml", &["n2", "n3"]);
-    restore_is_rejected(&production, &staging, &backup);
-    let before = files(&site.path("work"));
+mod long_runs {
+    use super::*;
 
-    staging.ctl("up --new-ca").expect(0);
-    staging.ctl(&format!("restore {backup} --yes --drill")).expect(0);
-    staging.ctl("call GETSET city Delft").expect(0).prints("Gouda");
-    staging.ctl("monitor render").expect(7).prints("another cluster with the name demo");
-    staging.ctl("monitor render --dir staging").expect(0);
-    staging.ctl("up --plan production.toml.plan").expect(7).prints("cannot execute the saved plan");
-    staging.write_files();
-    staging.ctl("stop --all --yes").expect(0);
-    site.lab.output("n3", "rm -r /var/lib/paxos /opt/paxos").unwrap();
-    staging.ctl("recover --yes --accept-data-loss demo --allow missing-data").expect(0);
-    // The recovered cluster has a new identity, so `--keep 1` must not delete the backup taken
-    // before the disaster.
-    assert_eq!(staging.ctl("backup bk --keep 1 -o json").expect(0).json()["deleted"], 0);
-    staging.ctl("destroy --yes-destroy demo").expect(0);
+    #[test]
+    #[ignore = "long run"]
+    fn clusters_with_the_same_name_do_not_affect_each_other() {
+        let Some(site) = Site::new("twins", 3) else { return };
+        fs::create_dir_all(site.path("work/bk")).unwrap();
+        let production = Cluster::init(&site, "production.toml", &["n1"]);
+        production.ctl("up").expect(0);
+        production.ctl("call SET city Gouda").expect(0);
+        production.ctl("monitor render").expect(0);
+        let backup = production.write_files();
+        let staging = Cluster::init(&site, "staging.toml", &["n2", "n3"]);
+        restore_is_rejected(&production, &staging, &backup);
+        let before = files(&site.path("work"));
 
-    let after = files(&site.path("work"));
-    for (path, content) in &before {
-        assert!(after.get(path) == Some(content), "{} was changed", path.display());
+        staging.ctl("up --new-ca").expect(0);
+        staging.ctl(&format!("restore {backup} --yes --drill")).expect(0);
+        staging.ctl("call GETSET city Delft").expect(0).prints("Gouda");
+        staging.ctl("monitor render").expect(7).prints("another cluster with the name demo");
+        staging.ctl("monitor render --dir staging").expect(0);
+        staging
+            .ctl("up --plan production.toml.plan")
+            .expect(7)
+            .prints("cannot execute the saved plan");
+        staging.write_files();
+        staging.ctl("stop --all --yes").expect(0);
+        site.lab.output("n3", "rm -r /var/lib/paxos /opt/paxos").unwrap();
+        staging.ctl("recover --yes --accept-data-loss demo --allow missing-data").expect(0);
+        // The recovered cluster has a new identity, so `--keep 1` must not delete the backup taken
+        // before the disaster.
+        assert_eq!(staging.ctl("backup bk --keep 1 -o json").expect(0).json()["deleted"], 0);
+        staging.ctl("destroy --yes-destroy demo").expect(0);
+
+        let after = files(&site.path("work"));
+        for (path, content) in &before {
+            assert!(after.get(path) == Some(content), "{} was changed", path.display());
+        }
+        production.ctl("up").expect(0).prints("No changes");
+        production.ctl("call GET city").expect(0).prints("Gouda");
+        let newest = production.ctl("backup bk --keep 1 -o json").expect(0).json();
+        assert_eq!(files(&site.path("work/bk")).len(), 3, "both staging backups are kept");
+        production.ctl("stop --all --yes").expect(0);
+        staging.ctl(&format!("restore {} --dry-run", newest["file"].as_str().unwrap())).expect(0);
     }
-    production.ctl("up").expect(0).prints("No changes");
-    production.ctl("call GET city").expect(0).prints("Gouda");
-    let newest = production.ctl("backup bk --keep 1 -o json").expect(0).json();
-    assert_eq!(files(&site.path("work/bk")).len(), 3, "both staging backups are kept");
-    production.ctl("stop --all --yes").expect(0);
-    staging.ctl(&format!("restore {} --dry-run", newest["file"].as_str().unwrap())).expect(0);
 }
 
 /// Checks that `restore` on blank hosts is rejected while the original cluster is running, whether

@@ -178,65 +178,71 @@ fn plaintext_cluster_moves_to_tls_without_an_error_for_gateway_clients() {
     });
 }
 
-#[test]
-#[ignore = "needs root"]
-fn gateways_follow_new_members_a_recovery_and_a_new_ca() {
-    let Some(site) = Site::new("keepca", 5) else { return };
-    let system = without_tls_key(site);
-    let gateway = system.gateway("gw", "n5");
-    system.write_inventory(&[1, 2, 3], &gateway);
-    system.ctl("up").expect(0);
-    system.connect("n5").set::<_, _, ()>("k", "kept").unwrap();
-    let read_ca = || fs::read_to_string(ca_file(&system)).unwrap();
-    let first_ca = read_ca();
-    let assert_served = |node: &str| {
-        assert_eq!(system.connect("n5").get::<_, String>("k").unwrap(), "kept");
-        system.ctl(&format!("call -n {node} GET k")).expect(0).prints("kept");
-    };
-    let lose_files = |host: &str| {
-        system.site().kill_node(host);
-        system.sh(host, "rm -r /var/lib/paxos /opt/paxos");
-    };
+mod long_runs {
+    use super::*;
 
-    system.write_inventory(&[1, 2, 3, 4], &gateway);
-    system.ctl("member replace n3 n4 --yes").expect(0);
-    assert!(!system.site().disk("n3").join("opt/paxos/ca.key").exists());
-    assert_served("n4");
-    lose_files("n2");
-    system.ctl("member rebuild n2 --yes --allow missing-data").expect(0);
-    assert_served("n2");
-    system.ctl("backup all.paxos").expect(0);
+    #[test]
+    #[ignore = "long run"]
+    fn gateways_follow_new_members_a_recovery_and_a_new_ca() {
+        let Some(site) = Site::new("keepca", 5) else { return };
+        let system = without_tls_key(site);
+        let gateway = system.gateway("gw", "n5");
+        system.write_inventory(&[1, 2, 3], &gateway);
+        system.ctl("up").expect(0);
+        system.connect("n5").set::<_, _, ()>("k", "kept").unwrap();
+        let read_ca = || fs::read_to_string(ca_file(&system)).unwrap();
+        let first_ca = read_ca();
+        let assert_served = |node: &str| {
+            assert_eq!(system.connect("n5").get::<_, String>("k").unwrap(), "kept");
+            system.ctl(&format!("call -n {node} GET k")).expect(0).prints("kept");
+        };
+        let lose_files = |host: &str| {
+            system.site().kill_node(host);
+            system.sh(host, "rm -r /var/lib/paxos /opt/paxos");
+        };
 
-    for host in ["n1", "n2"] {
-        lose_files(host);
+        system.write_inventory(&[1, 2, 3, 4], &gateway);
+        system.ctl("member replace n3 n4 --yes").expect(0);
+        assert!(!system.site().disk("n3").join("opt/paxos/ca.key").exists());
+        assert_served("n4");
+        lose_files("n2");
+        system.ctl("member rebuild n2 --yes --allow missing-data").expect(0);
+        assert_served("n2");
+        system.ctl("backup all.paxos").expect(0);
+
+        for host in ["n1", "n2"] {
+            lose_files(host);
+        }
+        until("n4 has no leader", || system.site().node_status("n4")["leader"].is_null());
+        let name = system.site().lab.name();
+        system
+            .ctl(&format!("recover --yes --accept-data-loss {name} --allow missing-data"))
+            .expect(0);
+        assert_served("n1");
+        assert_eq!(read_ca(), first_ca);
+
+        system.ctl("up --new-ca --yes").expect(0).prints("the cluster has a new CA");
+        assert!(read_ca().contains(&first_ca) && read_ca() != first_ca);
+        assert_served("n1");
+        system.ctl("up --yes").expect(2).prints("trust only the current CA");
+        system.with_queue(["n5", "n5"], || {
+            // The gateway is not selected, but it trusts the new CA already.
+            system.ctl("up -n n1,n2 --yes --allow lockout").expect(0);
+            system.ctl("restart -n n1,n2 --yes").expect(0);
+            system.ctl("stop -n n4 --yes").expect(0);
+            system.connect("n5");
+            system.ctl("up --yes --allow lockout,undo-stop").expect(0);
+        });
+        assert!(!read_ca().contains(&first_ca));
+        assert_served("n1");
+
+        for host in ["n1", "n2", "n4"] {
+            lose_files(host);
+        }
+        system
+            .ctl("restore all.paxos --yes --allow missing-data")
+            .expect(0)
+            .prints("the cluster has a new CA");
+        assert_served("n1");
     }
-    until("n4 has no leader", || system.site().node_status("n4")["leader"].is_null());
-    let name = system.site().lab.name();
-    system.ctl(&format!("recover --yes --accept-data-loss {name} --allow missing-data")).expect(0);
-    assert_served("n1");
-    assert_eq!(read_ca(), first_ca);
-
-    system.ctl("up --new-ca --yes").expect(0).prints("the cluster has a new CA");
-    assert!(read_ca().contains(&first_ca) && read_ca() != first_ca);
-    assert_served("n1");
-    system.ctl("up --yes").expect(2).prints("trust only the current CA");
-    system.with_queue(["n5", "n5"], || {
-        // The gateway is not selected, but it trusts the new CA already.
-        system.ctl("up -n n1,n2 --yes --allow lockout").expect(0);
-        system.ctl("restart -n n1,n2 --yes").expect(0);
-        system.ctl("stop -n n4 --yes").expect(0);
-        system.connect("n5");
-        system.ctl("up --yes --allow lockout,undo-stop").expect(0);
-    });
-    assert!(!read_ca().contains(&first_ca));
-    assert_served("n1");
-
-    for host in ["n1", "n2", "n4"] {
-        lose_files(host);
-    }
-    system
-        .ctl("restore all.paxos --yes --allow missing-data")
-        .expect(0)
-        .prints("the cluster has a new CA");
-    assert_served("n1");
 }

@@ -22,40 +22,6 @@ const BAD_UNIT: [&str; 2] =
 const BENIGN_CHANGE: [&str; 2] =
     ["another agent is already running", "Another agent is already running"];
 
-#[test]
-#[ignore = "needs root"]
-fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
-    let Some(net) = SafetyNet::with_good_agents("watch") else { return };
-    let hosts = &net.hosts;
-    hosts.ctl(&["member", "lead", "n3"]).expect(0);
-    let others =
-        || ["n2", "n3"].map(|host| hosts.site().lab.processes(host, "paxos-node").unwrap());
-    let before = others();
-    net.build_agent(BAD_UNIT);
-    let output = CommandOutput::of(net.new_up(&[]).output().unwrap());
-    output.expect(9).prints("a new paxos-host").prints("rolled back to");
-    net.until_all_have(&good());
-    assert_eq!(others(), before);
-
-    let new = net.build_agent(BENIGN_CHANGE);
-    for host in FIRST_HOSTS {
-        kill_process(net.leave_agent_unconfirmed(host), Signal::KILL).unwrap();
-        net.until_all_have(&good());
-    }
-    CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0);
-    CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0).prints("No changes");
-    // Once the deployment is confirmed, systemd restarts a crashed agent instead of rolling it
-    // back.
-    for host in ["n1", "n3"] {
-        kill_process(net.agent_of(host).unwrap(), Signal::KILL).unwrap();
-    }
-    net.until_all_have(&new);
-    hosts.ctl(&["rollback", "--yes"]).expect(0);
-    net.until_all_have(&good());
-    CommandOutput::of(net.new_up(&["--dry-run"]).output().unwrap()).prints("installs paxos-host");
-    net.up_has_nothing_to_do();
-}
-
 mod long_runs {
     use super::*;
 
@@ -71,6 +37,41 @@ mod long_runs {
             net.hosts.cut_power(host);
             net.until_all_have(&good());
         }
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
+        let Some(net) = SafetyNet::with_good_agents("watch") else { return };
+        let hosts = &net.hosts;
+        hosts.ctl(&["member", "lead", "n3"]).expect(0);
+        let others =
+            || ["n2", "n3"].map(|host| hosts.site().lab.processes(host, "paxos-node").unwrap());
+        let before = others();
+        net.build_agent(BAD_UNIT);
+        let output = CommandOutput::of(net.new_up(&[]).output().unwrap());
+        output.expect(9).prints("a new paxos-host").prints("rolled back to");
+        net.until_all_have(&good());
+        assert_eq!(others(), before);
+
+        let new = net.build_agent(BENIGN_CHANGE);
+        for host in FIRST_HOSTS {
+            kill_process(net.leave_agent_unconfirmed(host), Signal::KILL).unwrap();
+            net.until_all_have(&good());
+        }
+        CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0);
+        CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0).prints("No changes");
+        // Once the deployment is confirmed, systemd restarts a crashed agent instead of rolling it
+        // back.
+        for host in ["n1", "n3"] {
+            kill_process(net.agent_of(host).unwrap(), Signal::KILL).unwrap();
+        }
+        net.until_all_have(&new);
+        hosts.ctl(&["rollback", "--yes"]).expect(0);
+        net.until_all_have(&good());
+        CommandOutput::of(net.new_up(&["--dry-run"]).output().unwrap())
+            .prints("installs paxos-host");
+        net.up_has_nothing_to_do();
     }
 }
 

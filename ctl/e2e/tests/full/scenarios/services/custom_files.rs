@@ -15,17 +15,19 @@ use crate::scenarios::prometheus::query;
 const RULES: &str = "groups: [{name: mine, interval: 1s, rules: [{record: mine, expr: 'up{job=\"mine\"}'}, \
                      {alert: PaxosMine, expr: mine, labels: {severity: critical}}]}]";
 
-#[test]
-#[ignore = "needs root"]
-fn custom_files_are_validated_kept_secret_and_survive_an_upgrade() {
-    custom_files_work("custom", 1);
-}
-
 mod long_runs {
+    use super::*;
+
     #[test]
     #[ignore = "long run"]
     fn custom_job_works_with_a_scrape_every_minute() {
-        super::custom_files_work("customslow", 60);
+        custom_files_work("customslow", 60);
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn custom_files_are_validated_kept_secret_and_survive_an_upgrade() {
+        custom_files_work("custom", 1);
     }
 }
 

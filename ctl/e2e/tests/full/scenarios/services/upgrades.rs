@@ -22,11 +22,15 @@ fn clients_do_not_notice_a_gateway_upgrade_with_systemd() {
     upgrade_and_stop(&System::of(site), "stop -n gw --yes");
 }
 
-#[test]
-#[ignore = "needs root"]
-fn clients_do_not_notice_a_gateway_upgrade_with_cron() {
-    let Some(site) = Site::new("gwupcron", 2) else { return };
-    upgrade_and_stop(&System::of(site), "destroy -n gw --yes");
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn clients_do_not_notice_a_gateway_upgrade_with_cron() {
+        let Some(site) = Site::new("gwupcron", 2) else { return };
+        upgrade_and_stop(&System::of(site), "destroy -n gw --yes");
+    }
 }
 
 fn upgrade_and_stop(system: &System, last_command: &str) {

@@ -18,27 +18,32 @@ use test_support::wait::blocking::eventually;
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const SMALL_LIMIT: &str = "store_bytes_max = 2097152\n";
 
-#[test]
-#[ignore = "needs root"]
-fn status_reports_problems_of_running_nodes_and_its_next_step_helps() {
-    let Some(site) = Site::new("troubles", 3) else { return };
-    // With small files, a few writes use up the space that the journal has reserved. Files
-    // that the history gives up would let the data outgrow these disks before a write is rejected.
-    let settings = format!("{SMALL_FILES}history_hours = 0\n");
-    let cluster = Cluster { inventory: site.open_inventory_with(&settings), site };
-    let disk = "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500,mode=755 none /var/lib/paxos";
-    cluster.on_all(disk);
-    cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
-    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+mod long_runs {
+    use super::*;
 
-    one_small_memory_limit_rejects_all_writes(&cluster);
-    crashes_count_but_planned_restarts_do_not(&cluster);
-    frozen_node_needs_a_restart(&cluster);
-    cpu_starved_leader_is_slow(&cluster);
-    full_disks_are_read_only(&cluster, "cat /dev/zero > filler", "is full", "df -h");
-    let small_files = "for n in $(seq 500); do touch filler$n || break; done";
-    full_disks_are_read_only(&cluster, small_files, "has no inodes left", "df -i");
-    node_without_its_data_directory_is_replaced(&cluster);
+    #[test]
+    #[ignore = "long run"]
+    fn status_reports_problems_of_running_nodes_and_its_next_step_helps() {
+        let Some(site) = Site::new("troubles", 3) else { return };
+        // With small files, a few writes use up the space that the journal has reserved. Files
+        // that the history gives up would let the data outgrow these disks before a write is
+        // rejected.
+        let settings = format!("{SMALL_FILES}history_hours = 0\n");
+        let cluster = Cluster { inventory: site.open_inventory_with(&settings), site };
+        let disk = "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500,mode=755 none /var/lib/paxos";
+        cluster.on_all(disk);
+        cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
+        cluster.ctl(&["member", "lead", "n1"]).expect(0);
+
+        one_small_memory_limit_rejects_all_writes(&cluster);
+        crashes_count_but_planned_restarts_do_not(&cluster);
+        frozen_node_needs_a_restart(&cluster);
+        cpu_starved_leader_is_slow(&cluster);
+        full_disks_are_read_only(&cluster, "cat /dev/zero > filler", "is full", "df -h");
+        let small_files = "for n in $(seq 500); do touch filler$n || break; done";
+        full_disks_are_read_only(&cluster, small_files, "has no inodes left", "df -i");
+        node_without_its_data_directory_is_replaced(&cluster);
+    }
 }
 
 impl Cluster {
