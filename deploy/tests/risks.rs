@@ -113,6 +113,18 @@ fn rolled_back_release_stays_rejected_until_it_is_installed_on_purpose() {
 }
 
 #[test]
+fn rolled_back_release_is_one_risk_whose_remedy_is_not_an_older_paxosctl() {
+    let world = rolled_back(|world| {
+        use_release(world, "b");
+        world.inventory.cluster.config = ConfigChoice::Preset("wan".to_owned());
+    });
+    let risks = Vec::from_iter(reviewed(&world, world.plan().unwrap()).risks);
+    let [risk] = &risks[..] else { panic!("{risks:#?}") };
+    assert!(risk.effect.starts_with("installs release bbbbbbbbbbbb"), "{risk:?}");
+    assert!(risk.remedy.ends_with("your own copy of a known-good paxos-node"), "{risk:?}");
+}
+
+#[test]
 fn access_can_change_without_reinstalling_what_was_rolled_back() {
     let edits: [fn(&mut World); 2] = [
         |world| use_release(world, "b"),

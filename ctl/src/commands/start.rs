@@ -196,7 +196,10 @@ fn explain_how_to_keep_rollback(plan: &Plan, context: &Context) {
     let Some((from, to)) = releases else { return };
     let mut changes = plan.hosts.iter().flat_map(|host| host.transition.differences());
     if from == to && changes.any(|change| change.key == Key::Agent) {
-        context.ui.hint("to keep the restored paxos-host, use the `paxosctl` that installed it");
+        context.ui.hint(
+            "to keep the restored paxos-host, use the `paxosctl` that installed it, unless that \
+             is of an older release",
+        );
         return;
     }
     if from == to {
@@ -210,7 +213,7 @@ fn explain_how_to_keep_rollback(plan: &Plan, context: &Context) {
     // would then run on this machine and on all other hosts.
     context.ui.hint(format!(
         "`paxosctl up` asks before it reinstalls release {from}, which you rolled back. To keep \
-         release {to}, use the `paxosctl` that installed it, or set `binary` under [cluster] in \
-         the inventory to your own copy of that release"
+         release {to}, set `binary` under [cluster] in the inventory to your own copy of that \
+         release. Keep this `paxosctl`, because an older one removes settings that it does not know"
     ));
 }

@@ -288,12 +288,12 @@ fn rolled_back_risks(host_facts: &Facts, wanted: &Values, facts: &AllFacts) -> V
         let (what, lasting_remedy) = match (key, new) {
             (Key::Release, Some(name)) => (
                 format!("release {name}"),
-                "use the `paxosctl` from a known-good release, or point `binary` at your own copy \
-                 of that release",
+                "point `binary` at your own copy of a known-good paxos-node",
             ),
-            (Key::Agent, Some(name)) => {
-                (format!("paxos-host {name}"), "use the `paxosctl` from a known-good release")
-            }
+            (Key::Agent, Some(name)) => (
+                format!("paxos-host {name}"),
+                "use a known-good `paxosctl` of this or a later release",
+            ),
             (Key::Setting(name), Some(value)) => (format!("{name} = {value}"), FIX_SETTINGS_HINT),
             (Key::Setting(name), None) => (format!("settings without {name}"), FIX_SETTINGS_HINT),
             _ => return None,
@@ -306,7 +306,11 @@ fn rolled_back_risks(host_facts: &Facts, wanted: &Values, facts: &AllFacts) -> V
             ),
         ))
     };
-    changes.iter().filter_map(risk).collect()
+    // A release brings its own agent and default settings, which need no risks of their own.
+    match changes.iter().filter(|change| change.key == Key::Release).find_map(risk) {
+        Some(release_risk) => vec![release_risk],
+        None => changes.iter().filter_map(risk).collect(),
+    }
 }
 
 const FIX_SETTINGS_HINT: &str = "first restore the previous settings in your files";

@@ -130,7 +130,7 @@ impl Cluster {
         self.ctl(&["up", "--yes"]).expect(2).prints("rolled back at").prints("up --no-restart");
         self.ctl(&["up", "--no-restart"]).expect(0).prints("192.0.2.0/24");
         assert_eq!(self.releases(), old);
-        output.prints("your own copy of that release").never_prints("ssh ");
+        output.prints("your own copy of that release. Keep this `paxosctl`").never_prints("ssh ");
         self.releases.build("");
         self.ctl(&["up"]).expect(0).prints("0 nodes to restart").never_prints("192.0.2.0/24");
     }
