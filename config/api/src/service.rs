@@ -120,6 +120,10 @@ pub struct Access {
     /// For a gateway: the cluster members' client addresses.
     pub seeds: Vec<String>,
     pub has_tls: bool,
+    /// Lets a running gateway stop using TLS. Clearing `has_tls` is not enough, because a
+    /// `paxosctl` that does not know the cluster's CA does that too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_drop_tls: bool,
     /// The CA certificates in PEM format. If unset, a gateway uses the system trust store.
     pub ca: Option<String>,
     /// For a monitor: its scrape targets and additional alert destinations.

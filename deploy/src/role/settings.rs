@@ -79,6 +79,7 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
             http: http_access(inventory, host),
             seeds: inventory.hosts.iter().map(Host::client_endpoint).collect(),
             has_tls: inventory.tls.is_some(),
+            may_drop_tls: inventory.tls.is_none(),
             ca: read_ca(inventory)?,
             ..Access::default()
         },

@@ -49,6 +49,7 @@ const CRASH_WINDOW: Duration = Duration::from_millis(api::status::RESTART_WINDOW
 
 pub(crate) struct GatewayService {
     running: Running,
+    has_tls: bool,
     dir: DataDir,
     offer: watch::Sender<Offer>,
     /// The pid of the old gateway process whose listening sockets this process shares. `None` once
@@ -154,6 +155,7 @@ impl GatewayService {
         }
         Ok(GatewayService {
             running,
+            has_tls: access.has_tls,
             dir,
             offer,
             predecessor,
@@ -240,7 +242,13 @@ impl Service for GatewayService {
     }
 
     fn apply_access(&mut self, access: &Access) -> Result<()> {
+        ensure!(
+            access.has_tls || access.may_drop_tls || !self.has_tls,
+            "the new ones would send passwords without TLS; run `paxosctl up` of this release to \
+             rewrite them"
+        );
         self.running.update(update_for(access)?);
+        self.has_tls = access.has_tls;
         Ok(())
     }
 

@@ -142,8 +142,8 @@ fn reload(
 ) -> Result<()> {
     let found = read_access(path)?;
     if found.revision != access.revision {
-        restrict_endpoints(scrape_from, &found.http)?;
         service.apply_access(&found)?;
+        restrict_endpoints(scrape_from, &found.http)?;
         tracing::info!(revision = found.revision, "reloaded the cluster's addresses");
         *access = found;
     }

@@ -73,6 +73,14 @@ fn no_password_or_value_crosses_the_network_in_plaintext() {
     redis.call("SET imported secret-of-import");
     as_app(&format!("import {} --yes", redis.url)).expect(0);
     assert_eq!(redis_cli(&system, "n3", password, "-p 7382 SET a secret-of-gateway").trim(), "OK");
+    // The `paxosctl` of release 0.4 knows nothing about the CA, and writes a file without it.
+    let without_ca = format!("revision = 'old'\nseeds = ['{}:6379']", system.site().address("n1"));
+    system.sh("n3", &format!("echo \"{without_ca}\" | tee /opt/paxos-*-gateway/access.toml"));
+    until("the gateway rejects the file", || {
+        system.ctl("logs -n gw").stdout.contains("would send passwords without TLS")
+    });
+    assert_eq!(redis_cli(&system, "n3", password, "-p 7382 GET a").trim(), "secret-of-gateway");
+    system.ctl("up --no-restart").expect(0).prints("send the member addresses");
     // An operator without the file gets it over ssh.
     let ca = fs::read_to_string(ca_file(&system)).unwrap();
     fs::remove_file(ca_file(&system)).unwrap();
