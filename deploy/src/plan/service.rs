@@ -70,9 +70,9 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
                 let name = &host.name;
                 notes.push(message!(
                     "{name} stays on release {active}, because undoing its last change would not \
-                     take it to the nodes' release. ",
-                    Verb::Up.on(name),
-                    " with that release's paxosctl does"
+                     take it to the nodes' release {target}. To install that one, set `binary` \
+                     under [cluster] to your own copy of it, and run ",
+                    Verb::Up.on(name).with(format!("--allow {}", RiskKind::Downgrade))
                 ));
             }
             Goal::Restarted

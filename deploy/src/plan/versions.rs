@@ -21,7 +21,8 @@ impl Plan {
             if change.to < change.from && !host.is_rollback() {
                 self.risks.insert(RiskKind::Downgrade.risk(
                     format!("installs release {}, which is older than {}", change.to, change.from),
-                    "this paxosctl, or the inventory's `binary`, is probably outdated",
+                    "unless you mean to go back, this paxosctl or the inventory's `binary` is \
+                     outdated",
                 ));
             }
             self.versions.insert(change);

@@ -208,7 +208,11 @@ impl Services {
             if view.statuses.iter().all(|node| node.version_and_build() != status.release) {
                 let cause = format!("{name} runs a different release than the nodes");
                 let problem = Problem::new(Severity::Warning, cause).related(Relation::NeedsLeader);
-                found.push(problem.advise(message!(Verb::Up.on(name), " upgrades it")));
+                found.push(problem.advise(message!(
+                    Verb::Up.on(name),
+                    " installs the release of this paxosctl. After a rollback, first set `binary` \
+                     in the inventory to the nodes' release"
+                )));
             }
             problems.extend(found.into_iter().map(|problem| problem.about(name)));
         }

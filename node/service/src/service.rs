@@ -142,6 +142,8 @@ fn reload(
 ) -> Result<()> {
     let found = read_access(path)?;
     if found.revision != access.revision {
+        // Validate the networks first, so that a rejected file changes nothing.
+        ScrapeFrom::default().set(&found.http.scrape_from)?;
         service.apply_access(&found)?;
         restrict_endpoints(scrape_from, &found.http)?;
         tracing::info!(revision = found.revision, "reloaded the cluster's addresses");

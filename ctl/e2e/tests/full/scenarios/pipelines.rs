@@ -114,7 +114,10 @@ fn plan_review_and_rollback_cover_all_roles() {
     ctl("up --yes --allow undo-rollback,undo-others").expect(0);
     project.edit("name = 'n2',", "name = 'n2', hold = '8s',");
     ctl("up --yes").expect(0);
-    ctl("rollback --dry-run").expect(0).prints("n2 stays on release");
+    ctl("rollback --dry-run")
+        .expect(0)
+        .prints("n2 stays on release")
+        .prints("up -n n2 --allow downgrade");
     project.edit("name = 'n3',", "name = 'n3', ssh = { port = 2222 },");
     ctl("rollback --dry-run").prints("n3 cannot be reached, so this plan assumes");
     project.edit(" ssh = { port = 2222 },", "");
