@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use api::format::{parse_sanitized, sanitize_text};
-use futures_util::future::join_all;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{self, StreamExt};
 use paxos_host::protocol::{AskNode, Output, Request, TextFile, WriteFile};
 use serde::de::DeserializeOwned;
-use tokio::sync::Semaphore;
 
 use crate::error::{Error, Kind, Result};
 use crate::remote::ssh::{Destination, Session, excerpt};
@@ -155,12 +155,35 @@ pub async fn in_parallel<A, T>(
     parallel: usize,
     work: impl AsyncFn(A) -> T,
 ) -> Vec<T> {
-    // Use a semaphore, because `StreamExt::buffered` stops starting new work while it waits for a
-    // slow first input.
-    let permits = Semaphore::new(parallel.max(1));
-    let work = async |input| {
-        let _permit = permits.acquire().await.expect("the semaphore is never closed");
-        work(input).await
-    };
-    join_all(inputs.into_iter().map(&work)).await
+    let mut results = Vec::from_iter(inputs.iter().map(|_| None));
+    let mut tasks: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
+    for (input, result) in inputs.into_iter().zip(&mut results) {
+        tasks.push(Box::pin(async { *result = Some(work(input).await) }));
+    }
+    run_all(tasks, parallel).await;
+    results.into_iter().flatten().collect()
+}
+
+/// The tasks are trait objects, so that the scheduling code is not compiled again for each caller.
+async fn run_all(tasks: Vec<LocalBoxFuture<'_, ()>>, parallel: usize) {
+    stream::iter(tasks).for_each_concurrent(parallel.max(1), |task| task).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_first_input_delays_no_other_and_results_keep_their_order() {
+        let began = Instant::now();
+        let work = async |seconds| {
+            sleep(Duration::from_secs(seconds)).await;
+            began.elapsed().as_secs()
+        };
+        assert_eq!(in_parallel(vec![60, 1, 1, 1], 2, work).await, [60, 1, 2, 3]);
+    }
 }

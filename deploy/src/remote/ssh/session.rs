@@ -13,6 +13,7 @@ use paxos_host::protocol::{
     Request, SILENCE_MAX,
 };
 use ring::digest::{Context, SHA256};
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -68,7 +69,7 @@ impl SuspendedSession<'_> {
             .exchange_on(
                 &mut self.transport,
                 action,
-                request,
+                request.into(),
                 None,
                 &mut Collector::expecting_no_data(),
             )
@@ -228,22 +229,21 @@ impl Session {
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
     ) -> Result<R::Response> {
-        self.exchange_on(&mut *self.0.transport.lock().await, action, request, payload, receiver)
-            .await
+        let transport = &mut *self.0.transport.lock().await;
+        self.exchange_on(transport, action, request.into(), payload, receiver).await
     }
 
     /// Sends a request and waits for its response. Opens a new channel if the previous request was
     /// interrupted.
-    async fn exchange_on<R: Request>(
+    async fn exchange_on<T: DeserializeOwned>(
         &self,
         transport: &mut Transport,
         action: &str,
-        request: R,
+        request: AnyRequest,
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
-    ) -> Result<R::Response> {
+    ) -> Result<T> {
         tracing::info!(host = self.name(), "{action}");
-        let request: AnyRequest = request.into();
         // Take the channel, so that dropping this future also discards the channel and the unread
         // rest of its response.
         let mut channel = match transport.channel.take() {
