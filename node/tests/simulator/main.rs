@@ -69,9 +69,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub const MS: u64 = 1_000;
 pub const SECOND: u64 = 1_000_000;
 
-/// `make test` runs only a few seeds, to stay fast. `cargo xtask sim` and `cargo xtask test-long`
-/// run many.
-const SEEDS_QUICK: u64 = 100;
+/// `make test` runs only a few seeds, to stay fast. `.ci/run` continues with the next ones, and
+/// `cargo xtask test-long` runs many.
+const SEEDS_QUICK: u64 = 30;
 /// With at least this many seeds, every kind of event must occur at least once. The rarest ones
 /// occur in about 1 in 500 runs, though often several times within such a run.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 20_000;
