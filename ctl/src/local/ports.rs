@@ -69,12 +69,12 @@ mod tests {
     fn used_port_is_reported_with_its_process() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let found = describe_conflicts(&[address]);
-        assert_eq!(found.len(), 1);
+        // Closing the listener would not free its port while another test starts a process.
+        let free = SocketAddr::from(([127, 0, 0, 2], address.port()));
+        let found = describe_conflicts(&[free, address]);
+        assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with(&format!("{address} is used by ")), "{found:?}");
         assert!(found[0].ends_with(&format!("(pid {})", std::process::id())), "{found:?}");
-        drop(listener);
-        assert!(describe_conflicts(&[address]).is_empty());
     }
 
     #[test]
