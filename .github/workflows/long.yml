@@ -20,6 +20,7 @@ jobs:
       matrix:
         command:
           - FROM=$(date +%s)00000 cargo xtask test --suite all
+          - make docs
           - cargo xtask test-dist
           - cargo xtask test-fresh
           - cargo xtask sim --release --seeds 100000 --from "$(date +%s)00000"

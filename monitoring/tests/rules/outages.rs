@@ -422,16 +422,16 @@ mod long_runs {
         });
         run(5, cases.collect());
     }
-}
 
-#[test]
-#[ignore = "needs promtool"]
-fn benign_events_fire_no_critical_alert() {
-    for interval in [5, 30] {
-        let cases = BENIGN_EVENTS
-            .iter()
-            .map(|&(case, fault)| (fault, vec![expect(case, SENT, &[], START, END)]));
-        run(interval, cases.collect());
+    #[test]
+    #[ignore = "long run"]
+    fn benign_events_fire_no_critical_alert() {
+        for interval in [5, 30] {
+            let cases = BENIGN_EVENTS
+                .iter()
+                .map(|&(case, fault)| (fault, vec![expect(case, SENT, &[], START, END)]));
+            run(interval, cases.collect());
+        }
     }
 }
 

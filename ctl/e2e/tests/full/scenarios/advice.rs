@@ -159,13 +159,6 @@ const STATES: &[State] = &[
     },
 ];
 
-#[test]
-#[ignore = "needs root"]
-fn output_is_short_and_the_advice_for_common_states_works() {
-    let Some(cluster) = Cluster::new("advice") else { return };
-    STATES[..3].iter().for_each(|state| cluster.check(state));
-}
-
 mod long_runs {
     use super::*;
 
@@ -178,6 +171,13 @@ mod long_runs {
         {
             cluster.check(state);
         }
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn output_is_short_and_the_advice_for_common_states_works() {
+        let Some(cluster) = Cluster::new("advice") else { return };
+        STATES[..3].iter().for_each(|state| cluster.check(state));
     }
 }
 

@@ -134,53 +134,58 @@ fn missing() -> Option<&'static str> {
     None
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn containers_elect_a_new_leader_when_the_leader_is_killed() {
-    if let Some(missing) = missing() {
-        eprintln!("skipped: {missing}");
-        return;
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn containers_elect_a_new_leader_when_the_leader_is_killed() {
+        if let Some(missing) = missing() {
+            eprintln!("skipped: {missing}");
+            return;
+        }
+        let id = std::process::id();
+        let project = Project {
+            directory: tempfile::tempdir().unwrap(),
+            name: format!("paxostest{id}"),
+            network: format!("10.230.{}", 100 + id % 100),
+            port: free_base_port(),
+        };
+        let members = || {
+            std::fs::read_to_string(project.directory.path().join("project/n1/members.toml"))
+                .unwrap()
+        };
+        project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
+        let first = members();
+        project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
+        assert_eq!(members(), first, "the second `make up` must not create new nodes");
+
+        let leader = project.wait_for_leader(SERVERS as usize, None);
+        let listed = project.documented("make show").expect(0).stdout;
+        for service in ["n1", "n2", "n3", "n4", "n5", "client1", "client2", "_paxos", "bridge"] {
+            assert!(listed.contains(service), "{listed}");
+        }
+        project.wait_for_writes("client1", 0);
+
+        let killed = docker(&["kill", &project.container(&format!("n{leader}"))]);
+        assert!(killed.status.success(), "{}", String::from_utf8_lossy(&killed.stderr));
+        project.wait_for_leader(SERVERS as usize - 1, Some(leader));
+        let writes = project.writes("client2");
+        project.wait_for_writes("client2", writes);
+
+        project.documented("make down").expect(0);
+        assert_eq!(project.left(), "", "a container or network was left behind");
+        project.documented("make show").expect(0).prints("there are no containers");
+        if rustix::process::geteuid().is_root() {
+            let mut route = Command::new("ip");
+            route.args(["route", "get", &format!("{}.11", project.network)]);
+            CommandOutput::of(route.output().unwrap()).prints("No route to host");
+        }
+
+        project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
+        assert_ne!(members(), first, "`make up` after `make down` must create new nodes");
+        project.wait_for_leader(SERVERS as usize, None);
+        project.documented("make kill").expect(0);
+        assert_eq!(project.left(), "", "a container or network was left behind");
     }
-    let id = std::process::id();
-    let project = Project {
-        directory: tempfile::tempdir().unwrap(),
-        name: format!("paxostest{id}"),
-        network: format!("10.230.{}", 100 + id % 100),
-        port: free_base_port(),
-    };
-    let members = || {
-        std::fs::read_to_string(project.directory.path().join("project/n1/members.toml")).unwrap()
-    };
-    project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
-    let first = members();
-    project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
-    assert_eq!(members(), first, "the second `make up` must not create new nodes");
-
-    let leader = project.wait_for_leader(SERVERS as usize, None);
-    let listed = project.documented("make show").expect(0).stdout;
-    for service in ["n1", "n2", "n3", "n4", "n5", "client1", "client2", "_paxos", "bridge"] {
-        assert!(listed.contains(service), "{listed}");
-    }
-    project.wait_for_writes("client1", 0);
-
-    let killed = docker(&["kill", &project.container(&format!("n{leader}"))]);
-    assert!(killed.status.success(), "{}", String::from_utf8_lossy(&killed.stderr));
-    project.wait_for_leader(SERVERS as usize - 1, Some(leader));
-    let writes = project.writes("client2");
-    project.wait_for_writes("client2", writes);
-
-    project.documented("make down").expect(0);
-    assert_eq!(project.left(), "", "a container or network was left behind");
-    project.documented("make show").expect(0).prints("there are no containers");
-    if rustix::process::geteuid().is_root() {
-        let mut route = Command::new("ip");
-        route.args(["route", "get", &format!("{}.11", project.network)]);
-        CommandOutput::of(route.output().unwrap()).prints("No route to host");
-    }
-
-    project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
-    assert_ne!(members(), first, "`make up` after `make down` must create new nodes");
-    project.wait_for_leader(SERVERS as usize, None);
-    project.documented("make kill").expect(0);
-    assert_eq!(project.left(), "", "a container or network was left behind");
 }

@@ -30,6 +30,49 @@ mod long_runs {
         cluster.firewall_on_a_new_member_is_reported();
         cluster.destroy_removes_old_data();
     }
+
+    /// An administrator makes `/opt` writable by a shared group, so any member of the group could
+    /// replace a binary that root runs. `up` must not install anything, but commands that read,
+    /// stop or back up must still work.
+    #[test]
+    #[ignore = "long run"]
+    fn commands_suggest_the_same_fix_for_a_shared_directory() {
+        let Some(site) = Site::new("shared", 3) else { return };
+        let inventory = &site.open_inventory();
+        let ctl = |line: &str| site.ctl(inventory, &line.split(' ').collect::<Vec<_>>());
+        let on_all = |script: &str| VOTERS.map(|host| site.lab.output(host, script).unwrap());
+        let (share, fix) = ("chgrp ops /opt && chmod 2775 /opt", "chmod go-w /opt");
+        let suggests_the_fix = |output: CommandOutput| {
+            output.prints("write to /opt").prints(fix).never_prints("log in as")
+        };
+
+        on_all(share);
+        for command in ["check", "up"] {
+            let output = suggests_the_fix(ctl(command)).prints("n1, n2, n3").never_prints("pass ");
+            assert_ne!(output.code, 0);
+            assert_eq!((output.stdout + &output.stderr).matches(fix).count(), 1, "{command}");
+        }
+        assert_eq!(on_all("ls -A /opt"), ["", "", ""]);
+        on_all(fix);
+        ctl("up").expect(0);
+
+        on_all(share);
+        assert_ne!(suggests_the_fix(ctl("check")).code, 0);
+        suggests_the_fix(ctl("up")).prints("No changes");
+        let settings = fs::read_to_string(site.path("long-timeouts.toml")).unwrap();
+        fs::write(site.path("long-timeouts.toml"), format!("{settings}hold_ms = 4000\n")).unwrap();
+        suggests_the_fix(ctl("up")).expect(4);
+        fs::write(site.path("long-timeouts.toml"), settings).unwrap();
+        suggests_the_fix(ctl("status")).prints("3/3 up");
+        suggests_the_fix(ctl("backup saved.paxos")).expect(0);
+        ctl("logs").expect(0).prints("n1");
+        ctl("restart -n n1 --yes").expect(0);
+        ctl("stop --all --yes").expect(0);
+        ctl("start").expect(0);
+        on_all(fix);
+        ctl("up").expect(0).prints("No changes");
+        site.ctl(inventory, &HEALTHY).expect(0).never_prints("/opt");
+    }
 }
 
 struct Cluster {
@@ -255,49 +298,6 @@ impl Cluster {
         let left: Vec<&str> = left.lines().collect();
         assert_eq!(left, ["linked", "linked/identity", "photos", "photos/cat"]);
     }
-}
-
-/// An administrator makes `/opt` writable by a shared group, so any member of the group could
-/// replace a binary that root runs. `up` must not install anything, but commands that read, stop or
-/// back up must still work.
-#[test]
-#[ignore = "needs root"]
-fn commands_suggest_the_same_fix_for_a_shared_directory() {
-    let Some(site) = Site::new("shared", 3) else { return };
-    let inventory = &site.open_inventory();
-    let ctl = |line: &str| site.ctl(inventory, &line.split(' ').collect::<Vec<_>>());
-    let on_all = |script: &str| VOTERS.map(|host| site.lab.output(host, script).unwrap());
-    let (share, fix) = ("chgrp ops /opt && chmod 2775 /opt", "chmod go-w /opt");
-    let suggests_the_fix = |output: CommandOutput| {
-        output.prints("write to /opt").prints(fix).never_prints("log in as")
-    };
-
-    on_all(share);
-    for command in ["check", "up"] {
-        let output = suggests_the_fix(ctl(command)).prints("n1, n2, n3").never_prints("pass ");
-        assert_ne!(output.code, 0);
-        assert_eq!((output.stdout + &output.stderr).matches(fix).count(), 1, "{command}");
-    }
-    assert_eq!(on_all("ls -A /opt"), ["", "", ""]);
-    on_all(fix);
-    ctl("up").expect(0);
-
-    on_all(share);
-    assert_ne!(suggests_the_fix(ctl("check")).code, 0);
-    suggests_the_fix(ctl("up")).prints("No changes");
-    let settings = fs::read_to_string(site.path("long-timeouts.toml")).unwrap();
-    fs::write(site.path("long-timeouts.toml"), format!("{settings}hold_ms = 4000\n")).unwrap();
-    suggests_the_fix(ctl("up")).expect(4);
-    fs::write(site.path("long-timeouts.toml"), settings).unwrap();
-    suggests_the_fix(ctl("status")).prints("3/3 up");
-    suggests_the_fix(ctl("backup saved.paxos")).expect(0);
-    ctl("logs").expect(0).prints("n1");
-    ctl("restart -n n1 --yes").expect(0);
-    ctl("stop --all --yes").expect(0);
-    ctl("start").expect(0);
-    on_all(fix);
-    ctl("up").expect(0).prints("No changes");
-    site.ctl(inventory, &HEALTHY).expect(0).never_prints("/opt");
 }
 
 #[test]

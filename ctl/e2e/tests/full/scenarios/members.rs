@@ -233,23 +233,6 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     verify_writes(load.stop().await, &cluster.target(&["n1", "n3"]), &[]).await;
 }
 
-/// PITFALLS 113: only n3 and n5 are left. Together they are a quorum, but n3 was stopped when n5
-/// joined and does not have its address. There is no leader that `up` could query for the current
-/// members, so `up` itself must give n3 the address of n5.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
-async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
-    let Some(cluster) = replaced_while_n3_was_stopped("outsiders") else { return };
-    cluster.site.lab.power_off("n4").unwrap();
-    let output = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
-    output.prints("was given the address of n5");
-    let read = eventually("a reply", || {
-        let output = cluster.ctl(&["call", "GET", "k"]);
-        (output.code == 0).then_some(output.stdout)
-    });
-    assert_eq!(read, "v\n");
-}
-
 /// Creates a cluster where n4 and n5 have replaced n1 and n2 while n3 was stopped.
 fn replaced_while_n3_was_stopped(lab: &str) -> Option<Cluster> {
     let cluster = Cluster::new(lab, 5, 3)?;
@@ -500,5 +483,22 @@ mod long_runs {
     #[ignore = "long run"]
     fn advice_for_a_lost_host_that_left_the_inventory_leads_to_its_replacement() {
         follow_the_advice_for_a_lost_host("deleted", true);
+    }
+
+    /// PITFALLS 113: only n3 and n5 are left. Together they are a quorum, but n3 was stopped when
+    /// n5 joined and does not have its address. There is no leader that `up` could query for the
+    /// current members, so `up` itself must give n3 the address of n5.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
+        let Some(cluster) = replaced_while_n3_was_stopped("outsiders") else { return };
+        cluster.site.lab.power_off("n4").unwrap();
+        let output = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
+        output.prints("was given the address of n5");
+        let read = eventually("a reply", || {
+            let output = cluster.ctl(&["call", "GET", "k"]);
+            (output.code == 0).then_some(output.stdout)
+        });
+        assert_eq!(read, "v\n");
     }
 }

@@ -22,64 +22,68 @@ use workload::load::Load;
 #[path = "../../../../../monitoring/tests/rules/panels.rs"]
 pub(super) mod panels;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root"]
-async fn every_panel_has_data_after_a_leader_was_killed() {
-    if !Prometheus::is_installed() {
-        return;
+mod long_runs {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn every_panel_has_data_after_a_leader_was_killed() {
+        if !Prometheus::is_installed() {
+            return;
+        }
+        let Some(site) = Site::new("mon", 3) else { return };
+        let watched = MonitoredCluster::start(&site);
+        let inventory = hosts::load(&watched.inventory).unwrap();
+        let clients = Vec::from_iter(inventory.hosts.iter().map(hosts::Host::client_endpoint));
+        let gateway = Gateway::start(&clients.join(" "));
+        let list = site.path(".monitor/prometheus/gateways.yml");
+        let text = std::fs::read_to_string(&list).unwrap().replace("NAME", &watched.cluster);
+        std::fs::write(list, text.replace("[]", &format!("[\"{}\"]", gateway.http()))).unwrap();
+        watched.wait_for("the gateway is scraped", |w| {
+            w.number("paxos_gateway_serving_nodes") == Some(3.0)
+        });
+        let load = Load::start(light_load(Target::open(clients), 2));
+
+        watched.wait_for("three nodes are scraped", |w| w.number("cluster:up:sum") == Some(3.0));
+        watched.wait_for("the headroom is one", |w| {
+            w.number("cluster:paxos_quorum_headroom:min") == Some(1.0)
+        });
+        watched.wait_for("slots are chosen", |w| {
+            w.number("cluster:paxos_slots_chosen:rate1m").is_some_and(|rate| rate > 0.0)
+        });
+
+        watched.wait_for("the table marks no node as down or restarted", |w| {
+            let is_fine = |row: &Row| row["Up"] == "up" && row["Restarts, 15 min"] == "0";
+            let is_full = |row: &Row| row.values().all(|cell| cell != "-");
+            let table = w.table_of_nodes();
+            let followers = table.values().filter(|row| row["Role"] == "follower").count();
+            followers == 2 && table.values().all(|row| is_fine(row) && is_full(row))
+        });
+        assert_eq!(watched.nodes_in("Nodes that are down"), ["none"]);
+        let leader = watched.kill_leader();
+        watched.wait_for("the change is counted", |w| {
+            w.number("cluster:paxos_failovers:increase15m").is_some_and(|changes| changes > 0.0)
+        });
+        watched.wait_for("the headroom is gone", |w| {
+            w.number("cluster:paxos_quorum_headroom:min") == Some(0.0)
+        });
+        watched.wait_for("the alert is pending", |w| {
+            let alerts = w.query("ALERTS{alertname=\"PaxosNodeDown\",early=\"\"}");
+            alerts.len() == 1 && alerts[0]["metric"]["node"] == leader.as_str()
+        });
+        overview_shows_the_dead_node(&watched, &leader);
+
+        let queries = panels::queries();
+        assert!(queries.len() > 60, "only {} queries", queries.len());
+        for (panel, query) in &queries {
+            let what = format!("panel {panel} has data: {query}");
+            let query = panels::expanded(query, &watched.cluster);
+            eventually(&what, || Some(()).filter(|()| !watched.query(&query).is_empty()));
+        }
+
+        drop(load.stop().await);
+        status_page_and_overview_show_the_same_stats(&watched, &leader);
     }
-    let Some(site) = Site::new("mon", 3) else { return };
-    let watched = MonitoredCluster::start(&site);
-    let inventory = hosts::load(&watched.inventory).unwrap();
-    let clients = Vec::from_iter(inventory.hosts.iter().map(hosts::Host::client_endpoint));
-    let gateway = Gateway::start(&clients.join(" "));
-    let list = site.path(".monitor/prometheus/gateways.yml");
-    let text = std::fs::read_to_string(&list).unwrap().replace("NAME", &watched.cluster);
-    std::fs::write(list, text.replace("[]", &format!("[\"{}\"]", gateway.http()))).unwrap();
-    watched.wait_for("the gateway is scraped", |w| {
-        w.number("paxos_gateway_serving_nodes") == Some(3.0)
-    });
-    let load = Load::start(light_load(Target::open(clients), 2));
-
-    watched.wait_for("three nodes are scraped", |w| w.number("cluster:up:sum") == Some(3.0));
-    watched.wait_for("the headroom is one", |w| {
-        w.number("cluster:paxos_quorum_headroom:min") == Some(1.0)
-    });
-    watched.wait_for("slots are chosen", |w| {
-        w.number("cluster:paxos_slots_chosen:rate1m").is_some_and(|rate| rate > 0.0)
-    });
-
-    watched.wait_for("the table marks no node as down or restarted", |w| {
-        let is_fine = |row: &Row| row["Up"] == "up" && row["Restarts, 15 min"] == "0";
-        let is_full = |row: &Row| row.values().all(|cell| cell != "-");
-        let table = w.table_of_nodes();
-        let followers = table.values().filter(|row| row["Role"] == "follower").count();
-        followers == 2 && table.values().all(|row| is_fine(row) && is_full(row))
-    });
-    assert_eq!(watched.nodes_in("Nodes that are down"), ["none"]);
-    let leader = watched.kill_leader();
-    watched.wait_for("the change is counted", |w| {
-        w.number("cluster:paxos_failovers:increase15m").is_some_and(|changes| changes > 0.0)
-    });
-    watched.wait_for("the headroom is gone", |w| {
-        w.number("cluster:paxos_quorum_headroom:min") == Some(0.0)
-    });
-    watched.wait_for("the alert is pending", |w| {
-        let alerts = w.query("ALERTS{alertname=\"PaxosNodeDown\",early=\"\"}");
-        alerts.len() == 1 && alerts[0]["metric"]["node"] == leader.as_str()
-    });
-    overview_shows_the_dead_node(&watched, &leader);
-
-    let queries = panels::queries();
-    assert!(queries.len() > 60, "only {} queries", queries.len());
-    for (panel, query) in &queries {
-        let what = format!("panel {panel} has data: {query}");
-        let query = panels::expanded(query, &watched.cluster);
-        eventually(&what, || Some(()).filter(|()| !watched.query(&query).is_empty()));
-    }
-
-    drop(load.stop().await);
-    status_page_and_overview_show_the_same_stats(&watched, &leader);
 }
 
 fn overview_shows_the_dead_node(watched: &MonitoredCluster<'_>, dead: &str) {

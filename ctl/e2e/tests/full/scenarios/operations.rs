@@ -78,24 +78,6 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     site.ctl(inventory, &["up"]).expect(0);
 }
 
-/// The operator's laptop goes to sleep during a command. The hosts must release the lock
-/// automatically, and the command must change nothing after it wakes up.
-#[test]
-#[ignore = "needs root"]
-fn pitfall_92_lock_of_a_silent_operator_expires() {
-    let Some(site) = Site::new("asleep", 1) else { return };
-    let inventory = &site.open_inventory();
-    let mut up = site.command(inventory, &["up"]);
-    let mut up = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    read_until(up.stderr.as_mut().unwrap(), "==> ");
-    kill_process(Pid::from_child(&up), Signal::STOP).unwrap();
-    let other = site.ctl(inventory, &["up", "--lock-wait", "5m"]);
-    kill_process(Pid::from_child(&up), Signal::CONT).unwrap();
-    other.expect(0).prints("waiting for the operator lock");
-    assert_ne!(CommandOutput::of(up.wait_with_output().unwrap()).code, 0);
-    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
-}
-
 /// Two runs start at the same time, but must not overlap. One does the work. The other fails or
 /// finds nothing to do.
 #[test]
@@ -364,6 +346,24 @@ mod long_runs {
         );
         site.ctl(inventory, &HEALTHY).expect(0);
         assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+    }
+
+    /// The operator's laptop goes to sleep during a command. The hosts must release the lock
+    /// automatically, and the command must change nothing after it wakes up.
+    #[test]
+    #[ignore = "long run"]
+    fn pitfall_92_lock_of_a_silent_operator_expires() {
+        let Some(site) = Site::new("asleep", 1) else { return };
+        let inventory = &site.open_inventory();
+        let mut up = site.command(inventory, &["up"]);
+        let mut up = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        read_until(up.stderr.as_mut().unwrap(), "==> ");
+        kill_process(Pid::from_child(&up), Signal::STOP).unwrap();
+        let other = site.ctl(inventory, &["up", "--lock-wait", "5m"]);
+        kill_process(Pid::from_child(&up), Signal::CONT).unwrap();
+        other.expect(0).prints("waiting for the operator lock");
+        assert_ne!(CommandOutput::of(up.wait_with_output().unwrap()).code, 0);
+        site.ctl(inventory, &["up"]).expect(0).prints("No changes");
     }
 }
 

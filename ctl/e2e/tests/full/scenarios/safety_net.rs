@@ -33,12 +33,6 @@ fn pitfall_90_interrupted_run_is_finished_by_the_next() {
     install_upgrade_and_restart(&MIXES[0], EVERY_OTHER_STEP);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
-    replace_a_member(&MIXES[0], EVERY_OTHER_STEP);
-}
-
 mod long_runs {
     use super::*;
 
@@ -70,6 +64,12 @@ mod long_runs {
     #[ignore = "long run"]
     fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
         restore_and_recover(&MIXES[0], EVERY_OTHER_STEP);
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
+        replace_a_member(&MIXES[0], EVERY_OTHER_STEP);
     }
 }
 

@@ -107,123 +107,6 @@ fn local_repository_gets_a_cause_and_a_remedy(site: &Site, inventory: &Path, uni
     site.ctl(inventory, &["up", "--allow=no-backups"]).expect(0);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
-    let Some(site) = Site::with_systemd("systemd", 3) else { return };
-    let inventory = &site.lab.dir().join("limited.toml");
-    let text = fs::read_to_string(site.open_inventory()).unwrap();
-    let limits = "[defaults.limits]\nmemory_max = \"700M\"\nnofile = 12345\n\n[[host]]";
-    fs::write(inventory, text.replacen("[[host]]", limits, 1)).unwrap();
-    site.ctl(inventory, &["check", "-v"]).prints("systemd starts the node at boot");
-    site.ctl(inventory, &["up"])
-        .expect(0)
-        .prints("start the node at boot and after a crash, with systemd");
-    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
-
-    let pid = node(&site, "n1").unwrap();
-    let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
-    assert!(
-        limits.lines().any(|l| l.starts_with("Max open files") && l.contains("12345")),
-        "{limits}"
-    );
-    let unit = format!("paxos-{}-n1.service", site.lab.name());
-    let shown = site.lab.output("n1", &format!("systemctl show -p MemoryMax,ActiveState {unit}"));
-    assert_eq!(shown.unwrap(), "MemoryMax=734003200\nActiveState=active\n");
-
-    show("systemd", power_failure(&site, inventory));
-    node_returns_after_sigterm(&site);
-    let stop =
-        format!("systemctl stop {unit}; systemctl show -p Result {unit}; systemctl start {unit}");
-    assert_eq!(site.lab.output("n1", &stop).unwrap(), "Result=success\n");
-    local_repository_gets_a_cause_and_a_remedy(&site, inventory, &unit);
-
-    // Kill a node ten times, each time on the next host. A host waits longer after each crash of
-    // its node, so ten crashes on one host would take too long.
-    let began = Instant::now();
-    for crash in 0..10 {
-        let host = HOSTS[crash % 3];
-        let pid = eventually("the node runs", || node(&site, host));
-        assert_eq!(site.lab.kill_processes(host, "paxos-node").unwrap(), 1);
-        eventually("the node is restarted", || node(&site, host).filter(|new| *new != pid));
-    }
-    site.ctl(inventory, &HEALTHY).expect(0);
-    crate::show(&format!(
-        "systemd: recovered from ten crashes in {:.1} s",
-        began.elapsed().as_secs_f64()
-    ));
-
-    // Delete service files while the nodes are running. `up` must recreate them without a restart.
-    let pids = || HOSTS.map(|host| node(&site, host));
-    let before = pids();
-    site.lab.output("n1", &format!("rm /etc/systemd/system/{unit}")).unwrap();
-    site.lab.output("n2", "rm /opt/paxos/paxos-host").unwrap();
-    site.lab.output("n3", "echo '[' > /opt/paxos/access.toml").unwrap();
-    for verb in ["status", "check"] {
-        let output = site.ctl(inventory, &[verb]).prints("(unit or crontab) on n1 was modified");
-        output.prints("agent on n2 was modified").prints("access.toml on n3 was modified");
-    }
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
-    assert_eq!(pids(), before);
-    site.lab.kill_processes("n1", "paxos-node").unwrap();
-    eventually("the node is restarted", || node(&site, "n1").filter(|new| Some(*new) != before[0]));
-
-    // Delete n2's binary and settings while its node is running, but keep its data. `up` must
-    // reinstall the node.
-    site.lab.output("n2", "rm -rf /opt/paxos").unwrap();
-    site.ctl(inventory, &["up"]).expect(0).prints("n2  stop the node").prints("n2  start the node");
-    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
-    site.ctl(inventory, &HEALTHY).expect(0);
-
-    // A node that an operator stopped must stay stopped, even after its host reboots.
-    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
-    site.lab.power_off("n3").unwrap();
-    site.lab.power_on("n3").unwrap();
-    eventually("the host has started its services", || {
-        let state = site.lab.run("n3", "systemctl is-system-running").unwrap();
-        (state.stdout == b"running\n").then_some(())
-    });
-    assert_eq!(node(&site, "n3"), None);
-    site.ctl(inventory, &["up", "--allow=undo-stop"]).expect(0).prints("n3  start the node");
-
-    lost_cluster_needs_a_restore(&site, inventory);
-    let name = site.lab.name();
-    site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
-    let left = site.lab.output("n1", "ls /etc/systemd/system /opt/paxos").unwrap();
-    assert!(!left.contains("paxos-"), "{left}");
-
-    // Use the unprivileged account `ops`. systemd runs this account's services only after root has
-    // allowed it with `enable-linger`.
-    let text = text.replace("user = \"root\"", "user = \"ops\"").replacen(
-        "[[host]]",
-        "[defaults]\nsupervisor = \"systemd\"\ndeploy_dir = \"/home/ops/paxos\"\ndata_dir = \"/home/ops/data\"\n\n[[host]]",
-        1,
-    );
-    fs::write(inventory, text).unwrap();
-    site.ctl(inventory, &["up"])
-        .expect(2)
-        .prints("ops is not allowed to start services")
-        .prints("enable-linger ops");
-    for host in HOSTS {
-        site.lab.output(host, "loginctl enable-linger ops").unwrap();
-    }
-    eventually("the account's systemd is running", || {
-        (site.ctl(inventory, &["up", "--dry-run"]).code == 0).then_some(())
-    });
-    site.ctl(inventory, &["up"]).expect(0);
-    show("systemd --user", power_failure(&site, inventory));
-    let boot = || {
-        let shown = site.ctl(inventory, &["status", "-o", "wide-json"]).json();
-        shown["hosts"][0]["facts"]["supervisor"]["boot"].as_str().unwrap().to_owned()
-    };
-    assert_eq!(boot(), "user");
-
-    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).prints("start the node");
-    site.ctl(inventory, &HEALTHY).expect(0);
-}
-
 mod long_runs {
     use super::*;
 
@@ -261,5 +144,131 @@ mod long_runs {
         site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
         assert_eq!(site.lab.output("n1", "cat /mnt/cron/paxos").unwrap(), "");
         site.ctl(inventory, &["up", "--dry-run"]).expect(0).never_prints("--allow");
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
+        let Some(site) = Site::with_systemd("systemd", 3) else { return };
+        let inventory = &site.lab.dir().join("limited.toml");
+        let text = fs::read_to_string(site.open_inventory()).unwrap();
+        let limits = "[defaults.limits]\nmemory_max = \"700M\"\nnofile = 12345\n\n[[host]]";
+        fs::write(inventory, text.replacen("[[host]]", limits, 1)).unwrap();
+        site.ctl(inventory, &["check", "-v"]).prints("systemd starts the node at boot");
+        site.ctl(inventory, &["up"])
+            .expect(0)
+            .prints("start the node at boot and after a crash, with systemd");
+        site.ctl(inventory, &["up"]).expect(0).prints("No changes");
+
+        let pid = node(&site, "n1").unwrap();
+        let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
+        assert!(
+            limits.lines().any(|l| l.starts_with("Max open files") && l.contains("12345")),
+            "{limits}"
+        );
+        let unit = format!("paxos-{}-n1.service", site.lab.name());
+        let shown =
+            site.lab.output("n1", &format!("systemctl show -p MemoryMax,ActiveState {unit}"));
+        assert_eq!(shown.unwrap(), "MemoryMax=734003200\nActiveState=active\n");
+
+        show("systemd", power_failure(&site, inventory));
+        node_returns_after_sigterm(&site);
+        let stop = format!(
+            "systemctl stop {unit}; systemctl show -p Result {unit}; systemctl start {unit}"
+        );
+        assert_eq!(site.lab.output("n1", &stop).unwrap(), "Result=success\n");
+        local_repository_gets_a_cause_and_a_remedy(&site, inventory, &unit);
+
+        // Kill a node ten times, each time on the next host. A host waits longer after each crash
+        // of its node, so ten crashes on one host would take too long.
+        let began = Instant::now();
+        for crash in 0..10 {
+            let host = HOSTS[crash % 3];
+            let pid = eventually("the node runs", || node(&site, host));
+            assert_eq!(site.lab.kill_processes(host, "paxos-node").unwrap(), 1);
+            eventually("the node is restarted", || node(&site, host).filter(|new| *new != pid));
+        }
+        site.ctl(inventory, &HEALTHY).expect(0);
+        crate::show(&format!(
+            "systemd: recovered from ten crashes in {:.1} s",
+            began.elapsed().as_secs_f64()
+        ));
+
+        // Delete service files while the nodes are running. `up` must recreate them without a
+        // restart.
+        let pids = || HOSTS.map(|host| node(&site, host));
+        let before = pids();
+        site.lab.output("n1", &format!("rm /etc/systemd/system/{unit}")).unwrap();
+        site.lab.output("n2", "rm /opt/paxos/paxos-host").unwrap();
+        site.lab.output("n3", "echo '[' > /opt/paxos/access.toml").unwrap();
+        for verb in ["status", "check"] {
+            let output =
+                site.ctl(inventory, &[verb]).prints("(unit or crontab) on n1 was modified");
+            output.prints("agent on n2 was modified").prints("access.toml on n3 was modified");
+        }
+        site.ctl(inventory, &["up"]).expect(0);
+        site.ctl(inventory, &["up"]).expect(0).prints("No changes");
+        assert_eq!(pids(), before);
+        site.lab.kill_processes("n1", "paxos-node").unwrap();
+        eventually("the node is restarted", || {
+            node(&site, "n1").filter(|new| Some(*new) != before[0])
+        });
+
+        // Delete n2's binary and settings while its node is running, but keep its data. `up` must
+        // reinstall the node.
+        site.lab.output("n2", "rm -rf /opt/paxos").unwrap();
+        site.ctl(inventory, &["up"])
+            .expect(0)
+            .prints("n2  stop the node")
+            .prints("n2  start the node");
+        site.ctl(inventory, &["up"]).expect(0).prints("No changes");
+        site.ctl(inventory, &HEALTHY).expect(0);
+
+        // A node that an operator stopped must stay stopped, even after its host reboots.
+        site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+        site.lab.power_off("n3").unwrap();
+        site.lab.power_on("n3").unwrap();
+        eventually("the host has started its services", || {
+            let state = site.lab.run("n3", "systemctl is-system-running").unwrap();
+            (state.stdout == b"running\n").then_some(())
+        });
+        assert_eq!(node(&site, "n3"), None);
+        site.ctl(inventory, &["up", "--allow=undo-stop"]).expect(0).prints("n3  start the node");
+
+        lost_cluster_needs_a_restore(&site, inventory);
+        let name = site.lab.name();
+        site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
+        let left = site.lab.output("n1", "ls /etc/systemd/system /opt/paxos").unwrap();
+        assert!(!left.contains("paxos-"), "{left}");
+
+        // Use the unprivileged account `ops`. systemd runs this account's services only after root
+        // has allowed it with `enable-linger`.
+        let text = text.replace("user = \"root\"", "user = \"ops\"").replacen(
+            "[[host]]",
+            "[defaults]\nsupervisor = \"systemd\"\ndeploy_dir = \"/home/ops/paxos\"\ndata_dir = \"/home/ops/data\"\n\n[[host]]",
+            1,
+        );
+        fs::write(inventory, text).unwrap();
+        site.ctl(inventory, &["up"])
+            .expect(2)
+            .prints("ops is not allowed to start services")
+            .prints("enable-linger ops");
+        for host in HOSTS {
+            site.lab.output(host, "loginctl enable-linger ops").unwrap();
+        }
+        eventually("the account's systemd is running", || {
+            (site.ctl(inventory, &["up", "--dry-run"]).code == 0).then_some(())
+        });
+        site.ctl(inventory, &["up"]).expect(0);
+        show("systemd --user", power_failure(&site, inventory));
+        let boot = || {
+            let shown = site.ctl(inventory, &["status", "-o", "wide-json"]).json();
+            shown["hosts"][0]["facts"]["supervisor"]["boot"].as_str().unwrap().to_owned()
+        };
+        assert_eq!(boot(), "user");
+
+        site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+        site.ctl(inventory, &["up"]).expect(0).prints("start the node");
+        site.ctl(inventory, &HEALTHY).expect(0);
     }
 }

@@ -193,34 +193,38 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     fs::rename(&named, &known_hosts).unwrap();
 }
 
-/// n2 can be reached only through the jump host n1. All commands must connect to n2 through n1.
-#[test]
-#[ignore = "needs root"]
-fn commands_work_through_a_jump_host() {
-    let Some(site) = Site::new("bastion", 2) else { return };
-    let inventory = &site.path("mine.toml");
-    let text = fs::read_to_string(site.open_inventory()).unwrap();
-    // n1 is only the jump host. The cluster consists of n2.
-    let (head, hosts) = text.split_once("[[host]]").unwrap();
-    let (_, rest) = hosts.split_once("[[host]]").unwrap();
-    let ssh = format!("known_hosts = \"mine\"\njump = [\"root@{}\"]", site.address("n1"));
-    let head = head.replace("known_hosts = \"known_hosts\"", &ssh);
-    let text = format!("{head}[[host]]{rest}");
-    fs::write(inventory, text).unwrap();
-    fs::copy(site.lab.identity_file(), site.path("id_ed25519")).unwrap();
+mod long_runs {
+    use super::*;
 
-    site.ctl(inventory, &["up", "--dry-run"]).expect(3);
-    unverified_hosts_get_no_sharing_or_forwarding(&site, inventory);
-    jump_host_cannot_choose_another_hosts_key(&site, inventory);
-    let output = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
-    for host in ["n1", "n2"] {
-        assert!(output.stdout.contains(&site.address(host)), "{}", output.stdout);
+    /// n2 can be reached only through the jump host n1. All commands must connect to n2 through n1.
+    #[test]
+    #[ignore = "long run"]
+    fn commands_work_through_a_jump_host() {
+        let Some(site) = Site::new("bastion", 2) else { return };
+        let inventory = &site.path("mine.toml");
+        let text = fs::read_to_string(site.open_inventory()).unwrap();
+        // n1 is only the jump host. The cluster consists of n2.
+        let (head, hosts) = text.split_once("[[host]]").unwrap();
+        let (_, rest) = hosts.split_once("[[host]]").unwrap();
+        let ssh = format!("known_hosts = \"mine\"\njump = [\"root@{}\"]", site.address("n1"));
+        let head = head.replace("known_hosts = \"known_hosts\"", &ssh);
+        let text = format!("{head}[[host]]{rest}");
+        fs::write(inventory, text).unwrap();
+        fs::copy(site.lab.identity_file(), site.path("id_ed25519")).unwrap();
+
+        site.ctl(inventory, &["up", "--dry-run"]).expect(3);
+        unverified_hosts_get_no_sharing_or_forwarding(&site, inventory);
+        jump_host_cannot_choose_another_hosts_key(&site, inventory);
+        let output = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
+        for host in ["n1", "n2"] {
+            assert!(output.stdout.contains(&site.address(host)), "{}", output.stdout);
+        }
+        ctrl_c_does_not_close_the_connection(&site, inventory);
+        site.ctl(inventory, &["up"]).expect(0);
+        site.ctl(inventory, &HEALTHY).expect(0);
+        killed_command_leaves_no_ssh(&site, inventory);
+        assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
     }
-    ctrl_c_does_not_close_the_connection(&site, inventory);
-    site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0);
-    killed_command_leaves_no_ssh(&site, inventory);
-    assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
 }
 
 fn jump_host_cannot_choose_another_hosts_key(site: &Site, inventory: &Path) {

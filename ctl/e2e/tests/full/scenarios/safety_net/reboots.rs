@@ -9,39 +9,6 @@ use test_support::wait::blocking::eventually;
 
 const REBOOT: [&str; 3] = ["restart", "--reboot", "--yes"];
 
-#[test]
-#[ignore = "needs root"]
-fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
-    let Some(net) = SafetyNet::before_reboots("boot") else { return };
-    let (hosts, site) = (&net.hosts, net.hosts.site());
-    let before = net.boots();
-    hosts.ctl(&REBOOT).expect(4).prints("account ops, which is not allowed to reboot");
-    net.let_ops_reboot();
-    assert_eq!(net.boots(), before);
-
-    // `paxosctl` is killed after the node has exited, and before the host goes down.
-    hosts.ctl(&["member", "lead", "n2"]).expect(0);
-    hosts.on("n1", "printf '#!/bin/sh\\ntouch /run/ordered' > /tmp/late; chmod +x /tmp/late; mount --bind /tmp/late /mnt/bin/reboot");
-    site.kill_at(&hosts.releases.inventory, &REBOOT, |line| {
-        let is_requested = line.ends_with(" rebooting");
-        if is_requested {
-            eventually("the reboot request", || site.lab.output("n1", "test -e /run/ordered").ok());
-        }
-        is_requested
-    });
-    assert_eq!(site.running_release("n1"), None);
-    hosts.on("n1", "umount -l /mnt/bin/reboot");
-    site.lab.run("n1", "/mnt/bin/reboot").unwrap();
-    hosts.until_healthy();
-
-    let before = net.boots();
-    let output = hosts.ctl(&REBOOT).expect(0);
-    let order = output.stderr.lines().filter_map(|line| line.strip_suffix(" rebooting"));
-    assert_eq!(Vec::from_iter(order.map(str::trim)), ["n1", "n3", "n2"]);
-    assert!(net.boots().iter().zip(before).all(|(now, before)| *now != before));
-    net.check_writes();
-}
-
 mod long_runs {
     use super::*;
 
@@ -80,6 +47,41 @@ mod long_runs {
         let output = hosts.ctl(&[&REBOOT[..], &["--boot-within", "10s"]].concat());
         let output = output.expect(3).prints("did not come back").prints("--reboot -n n1,n2,n3");
         assert_eq!(output.stderr.matches(" rebooting").count(), 1);
+        net.check_writes();
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
+        let Some(net) = SafetyNet::before_reboots("boot") else { return };
+        let (hosts, site) = (&net.hosts, net.hosts.site());
+        let before = net.boots();
+        hosts.ctl(&REBOOT).expect(4).prints("account ops, which is not allowed to reboot");
+        net.let_ops_reboot();
+        assert_eq!(net.boots(), before);
+
+        // `paxosctl` is killed after the node has exited, and before the host goes down.
+        hosts.ctl(&["member", "lead", "n2"]).expect(0);
+        hosts.on("n1", "printf '#!/bin/sh\\ntouch /run/ordered' > /tmp/late; chmod +x /tmp/late; mount --bind /tmp/late /mnt/bin/reboot");
+        site.kill_at(&hosts.releases.inventory, &REBOOT, |line| {
+            let is_requested = line.ends_with(" rebooting");
+            if is_requested {
+                eventually("the reboot request", || {
+                    site.lab.output("n1", "test -e /run/ordered").ok()
+                });
+            }
+            is_requested
+        });
+        assert_eq!(site.running_release("n1"), None);
+        hosts.on("n1", "umount -l /mnt/bin/reboot");
+        site.lab.run("n1", "/mnt/bin/reboot").unwrap();
+        hosts.until_healthy();
+
+        let before = net.boots();
+        let output = hosts.ctl(&REBOOT).expect(0);
+        let order = output.stderr.lines().filter_map(|line| line.strip_suffix(" rebooting"));
+        assert_eq!(Vec::from_iter(order.map(str::trim)), ["n1", "n3", "n2"]);
+        assert!(net.boots().iter().zip(before).all(|(now, before)| *now != before));
         net.check_writes();
     }
 }
