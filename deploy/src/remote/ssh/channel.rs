@@ -93,7 +93,7 @@ impl Channel {
             let _ = tokio::io::copy(&mut errors, &mut tokio::io::sink()).await;
             last_lines(&String::from_utf8_lossy(&first), 4)
         });
-        let loader = Loader::new(destination, &marker, &mut to, &mut from).compressing(is_distant);
+        let loader = Loader::new(destination, &marker, &mut to, &mut from);
         if let Err(error) = loader.load().await {
             drop(to);
             let stderr_text = timeout(Duration::from_millis(200), errors).await;

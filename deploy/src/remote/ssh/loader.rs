@@ -34,6 +34,7 @@ const LINE_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of responses from the host while `paxos-host` is being started. A well-behaved
 /// host asks for root, for a few passwords, and for the binary once per temporary directory.
 const RESPONSES_MAX: usize = 15;
+const PINGS_MAX: usize = 3;
 /// The size of the first piece of the binary. Later ones grow while they arrive quickly.
 const PIECE_BYTES_MIN: usize = 128 << 10;
 const QUICK_PIECE: Duration = Duration::from_secs(2);
@@ -64,7 +65,8 @@ pub(super) struct Loader<'a, To, From> {
     output: String,
     has_responded: bool,
     uses_sudo: bool,
-    may_compress: bool,
+    /// The binary is compressed if every round trip takes longer than this.
+    nearby_round_trip: Duration,
     /// Exclusive permission to try sudo passwords. Held while sudo checks them.
     password_session: Option<PasswordSession<'a>>,
 }
@@ -84,13 +86,9 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             output: String::new(),
             has_responded: false,
             uses_sudo: false,
-            may_compress: false,
+            nearby_round_trip: uploads::NEARBY_ROUND_TRIP,
             password_session: None,
         }
-    }
-
-    pub(super) fn compressing(self, may_compress: bool) -> Self {
-        Loader { may_compress, ..self }
     }
 
     /// Runs the loader script, and handles its requests for sudo, passwords and the binary. Returns
@@ -133,7 +131,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                         host_binary.map_err(|error| error.on(&*self.destination.name))?;
                     let mut format = "installed";
                     if digest.first() != Some(&&*host_binary.digest) {
-                        let compresses = has_gzip && self.may_compress;
+                        let compresses = has_gzip && self.is_distant().await?;
                         format = if compresses { "gzip" } else { "plain" };
                         to_upload = Some(self.pack(host_binary, compresses).await?);
                     }
@@ -155,6 +153,19 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                  directory must have free space and allow execution",
             ),
         })
+    }
+
+    /// Measures a few round trips, because a single slow one may only mean that a machine was busy.
+    async fn is_distant(&mut self) -> Result<bool> {
+        for _ in 0..PINGS_MAX {
+            let began = Instant::now();
+            self.send(b"ping\n").await?;
+            self.next_response().await?;
+            if began.elapsed() <= self.nearby_round_trip {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn pack(&self, binary: Arc<HostBinary>, compresses: bool) -> Result<Arc<[u8]>> {

@@ -7,7 +7,8 @@ has_folders() { [ -O "$1" ] || { [ -O "$2" ] && [ ! -e "$1" ]; } || { is_own "$1
 # Check and run the same open file, because another account could replace the directory between the two steps.
 digest=; [ -f "$4/paxos-host" ] && command exec 3<"$4/paxos-host" && [ -O /proc/self/fd/3 ] && [ -x /proc/self/fd/3 ] && digest=$(sha256sum <&3)
 ! command -v gzip >/dev/null || echo "$1 has-gzip"
-echo "$1 found $(uname -m) $digest"; read -r format || exit
+echo "$1 found $(uname -m) $digest"
+while read -r format || exit; [ "$format" = ping ]; do echo "$1 pong"; done
 [ "$format" != installed ] || exec /proc/self/fd/3 serve "$3" "$4" "$5"
 unpack() { if [ "$format" = gzip ]; then gzip -d; else cat; fi; }
 # Ask for the binary in pieces, which shows that a slow transfer is making progress.

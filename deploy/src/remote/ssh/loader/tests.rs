@@ -108,7 +108,8 @@ impl Host {
         let mut to = shell.stdin.take().unwrap();
         let mut from = BufReader::new(shell.stdout.take().unwrap());
         let loader = Loader::new(&self.destination, MARKER, &mut to, &mut from);
-        loader.compressing(self.is_distant).load().await?;
+        let nearby_round_trip = if self.is_distant { Duration::ZERO } else { Duration::MAX };
+        Loader { nearby_round_trip, ..loader }.load().await?;
         Ok(Login { to, from, _shell: shell })
     }
 }
