@@ -380,8 +380,11 @@ pub fn copy_dir(from: &Path, to: &Path) {
         let target = to.join(entry.file_name());
         if kind.is_dir() {
             copy_dir(&entry.path(), &target);
-        } else if kind.is_file() {
-            fs::copy(entry.path(), target).unwrap();
+        } else if kind.is_file()
+            && let Err(error) = fs::copy(entry.path(), target)
+        {
+            // A running node renames and deletes files.
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{:?}: {error}", entry.path());
         }
     }
 }
