@@ -74,12 +74,14 @@ impl Checkout {
         CommandOutput::of(self.command(account, words).output().unwrap())
     }
 
-    /// Runs a command that must succeed without a warning.
+    /// Runs a command that must succeed without a warning. Only one about a slow disk is allowed,
+    /// because that depends on the machine's load.
     #[track_caller]
     fn works(&self, account: u32, words: &str) -> CommandOutput {
         let output = self.ctl(account, words).expect(0);
-        // On stdout, `status` may warn that this machine's disk is slow.
-        assert!(!output.stderr.contains("warning"), "{}", output.stderr);
+        let text = format!("{}\n{}", output.stdout, output.stderr);
+        let mut warnings = text.lines().filter(|line| line.contains("warning"));
+        assert!(warnings.all(|line| line.contains("is slow: fsync takes")), "{text}");
         output
     }
 
