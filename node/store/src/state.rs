@@ -62,7 +62,7 @@ use crate::resp::Command;
 /// adding a command, changing how entries are applied, or changing a constant that affects the
 /// result, such as `KEYS_PER_MS`. Code that applies entries must use [`Store::version`], never this
 /// constant, because an entry keeps the behavior of the version that was active when it was chosen.
-pub const STORE_VERSION_NEWEST: u32 = 4;
+pub const STORE_VERSION_NEWEST: u32 = 5;
 /// The first store version. Every release applies all versions, so that any old log can be replayed.
 pub const STORE_VERSION_OLDEST: u32 = 1;
 
