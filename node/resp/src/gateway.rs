@@ -152,8 +152,8 @@ impl UpstreamKind {
 
 /// A request from the gateway itself, as opposed to a client command. `MULTI`, subscriptions,
 /// `CLIENT REPLY`, `CLIENT CACHING` and command permissions do not apply to it. `Open`, `Settle`,
-/// `Resume`, `RollCall`, `Multicast` and `Join` require authentication, and can fail with an error in
-/// a [`Frame::Reply`].
+/// `PutBack`, `Resume`, `RollCall`, `Multicast` and `Join` require authentication, and can fail with
+/// an error in a [`Frame::Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Request {
     /// The heartbeat, sent on a dedicated connection. The reply is [`Frame::Status`].
@@ -225,6 +225,16 @@ pub enum Request {
     /// There is no reply.
     Acknowledge {
         bytes: u32,
+    },
+    /// Returns to their key the elements that the blocking pop at `index` in a chunk has taken. Send
+    /// it after `Settle` has delivered the pop's reply on this connection. It has an effect at most
+    /// once, and only while the chunk is the last of its session.
+    ///
+    /// The reply is a [`Frame::Reply`], which is an error if the elements are lost, or
+    /// [`Frame::End`] if there is nothing left to do. It is [`Frame::Unknown`] as for `Settle`.
+    PutBack {
+        id: ChunkId,
+        index: u8,
     },
 }
 

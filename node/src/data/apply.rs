@@ -194,6 +194,9 @@ impl Data {
         match applied {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
+                if let Some(replies) = &mut current.chunk {
+                    replies.note_write(current.origin.sender.db, command);
+                }
                 // Metrics are absent only during journal replay. The node already printed log
                 // messages for these writes before it restarted.
                 let statistics = &self.clients.statistics;

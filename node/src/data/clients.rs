@@ -39,7 +39,7 @@ use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
 use chunks::UpstreamChunk;
-pub use held::{ClientRequest, HeldRequest};
+pub use held::{ClientRequest, HeldRequest, PutBack};
 use memory_limit::ClientMemory;
 pub use memory_limit::MemoryLimit;
 use multicast::Membership;

@@ -9,12 +9,12 @@ use store::resp::{CommandBuf, Reply};
 use super::Data;
 use super::batching::{Batches, RequestKind, argument_steps};
 use super::clients::{
-    Call, Client, ClientId, ClientRequest, Clients, Exec, HeldRequest, REQUEST_BYTES, RequestId,
-    Stage, request_bytes,
+    Call, Client, ClientId, ClientRequest, Clients, Exec, HeldRequest, PutBack, REQUEST_BYTES,
+    RequestId, Stage, request_bytes,
 };
 use super::hold::Hold;
 use super::route::{ChunkPlan, Route, Routed, Router};
-use crate::log::batch::Mode;
+use crate::log::batch::{BATCH_BYTES_MAX, Mode};
 use crate::status::metrics::Op;
 
 impl Data {
@@ -143,6 +143,7 @@ impl Data {
             Route::Blocks(chunk) => joining.blocks(chunk),
             Route::DeclineChunk => clients.decline_chunk(id),
             Route::Session(action) => joining.session(action),
+            Route::PutBack(put_back) => joining.put_back(put_back)?,
             Route::Exec { exec, chunk, head, may_grow } => {
                 joining.exec(exec, chunk, head, may_grow)?
             }
@@ -241,6 +242,19 @@ impl Joining<'_> {
         self.batches.add_command(self.mode, &[action.command().as_command().encoded()], false);
         self.clients.set_stage(self.id, Stage::InBatch, 0);
         self.batches.add_request(self.id, RequestKind::Write, 1);
+    }
+
+    fn put_back(self, put_back: &PutBack) -> Result<(), Hold> {
+        let Joining { clients, batches, random, id, mode } = self;
+        let (push, bytes) = (put_back.push.as_command(), put_back.len_bytes());
+        let parts = [put_back.head.as_command().encoded(), push.encoded()];
+        // While disks are full, a long write would exhaust the journal's reserved space.
+        let may_grow = bytes > BATCH_BYTES_MAX;
+        let mode = Mode { db: put_back.db, ..mode };
+        batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
+        clients.set_stage(id, Stage::InBatch, 0);
+        batches.add_request(id, RequestKind::Write, argument_steps(push.len(), bytes));
+        Ok(())
     }
 
     fn exec(

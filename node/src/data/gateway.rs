@@ -6,14 +6,17 @@
 
 use api::status::StandaloneGateway;
 use rules::rule;
-use store::apply::SessionAction;
+use store::apply::{PUT_BACK_SINCE, SessionAction};
 use store::commands;
-use store::resp::gateway::{Capabilities, Frame, Request, Resumption, Roster, Status, VERSION};
+use store::resp::gateway::{
+    Capabilities, ChunkId, Frame, Request, Resumption, Roster, Status, VERSION,
+};
 use store::resp::{Command, Reply, longer_than};
 
 use super::Data;
 use super::clients::{ClientId, ClientRequest, REQUEST_BYTES, Resume};
 use super::name_index::entry_bytes;
+use super::reply_cache::NotCached;
 use crate::status::metrics::Op;
 
 /// The error for an invalid `GATEWAY` request. It does not echo the argument, which may contain a
@@ -96,6 +99,7 @@ impl Data {
             | Request::Join { .. }
             | Request::Settle(_)
             | Request::SettlePart { .. }
+            | Request::PutBack { .. }
             | Request::Resume(_)
                 if client.connection.is_unauthenticated() =>
             {
@@ -140,6 +144,7 @@ impl Data {
                 client.settled_indexes = Some(indexes.start as usize..indexes.end as usize);
                 self.submit_session_action(id, SessionAction::Settle(chunk));
             }
+            Request::PutBack { id: chunk, index } => self.begin_put_back(id, chunk, index),
         }
     }
 
@@ -157,6 +162,23 @@ impl Data {
         for heartbeat in self.roll_call.note_direct_client(now_us) {
             let status = self.status(false);
             self.clients.reply_to_heartbeat(heartbeat, status);
+        }
+    }
+
+    fn begin_put_back(&mut self, client_id: ClientId, chunk: ChunkId, index: u8) {
+        let found = self.reply_cache.put_back(chunk, index, &self.clients.table.memory);
+        let bytes = found.iter().flatten().map(|it| it.len_bytes()).sum::<usize>() + REQUEST_BYTES;
+        let Some(id) = self.clients.add_internal_request(client_id, Op::Write, bytes) else {
+            return;
+        };
+        match found {
+            Err(NotCached) => self.clients.complete_frame(id, &Frame::Unknown),
+            Ok(None) => self.clients.complete_frame(id, &Frame::End),
+            Ok(Some(_)) if self.store.version() < PUT_BACK_SINCE => {
+                let error = "ERR the upgrade is not finished: run `paxosctl up --finish`";
+                self.clients.complete(id, &Reply::error(error));
+            }
+            Ok(Some(put_back)) => self.begin(id, ClientRequest::PutBack(Box::new(put_back))),
         }
     }
 

@@ -109,7 +109,10 @@ impl Data {
                     self.clients.mark_watch_failed(id.client_id);
                 }
             }
-            ClientRequest::Session(_) | ClientRequest::Resume(_) | ClientRequest::Blocks => {}
+            ClientRequest::Session(_)
+            | ClientRequest::Resume(_)
+            | ClientRequest::Blocks
+            | ClientRequest::PutBack(_) => {}
             ClientRequest::Exec(_) => self.clients.unwatch(id.client_id),
             ClientRequest::Unwatch(own_reply) => {
                 self.clients.unwatch(id.client_id);

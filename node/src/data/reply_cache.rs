@@ -8,6 +8,8 @@
 //! The cache first uses the unused part of the data limit, because a pop frees as much memory as
 //! its reply needs. Beyond that, it gets a third of the client memory limit.
 //!
+//! The cache also records which replies come from blocking pops, so that they can be put back.
+//!
 //! A chunk ends after a *long* reply. That reply is stored and evicted separately, because the
 //! other replies may belong to other clients.
 
@@ -16,12 +18,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rules::{required, rule};
-use store::apply::ChunkHead;
-use store::resp::ReplyWriter;
+use store::apply::{ChunkHead, Pop, SessionAction};
 use store::resp::gateway::{ChunkId, Frame, SessionId, split_frames};
+use store::resp::{Command, ReplyWriter};
 use store::{CHUNK_LIMITS, Settled};
 
-use super::clients::{Clients, MemoryLimit, RequestId, SharedBytes};
+use super::clients::{Clients, MemoryLimit, PutBack, RequestId, SharedBytes};
 
 /// Cached replies expire after this many seconds. Only time during which the node is serving
 /// counts.
@@ -50,7 +52,19 @@ struct CacheEntry {
     reply_count: usize,
     short: Arc<SharedBytes>,
     long: Option<Arc<SharedBytes>>,
+    pops: Vec<ExecutedPop>,
 }
+
+#[derive(Clone, Copy)]
+struct ExecutedPop {
+    /// The position of its reply in the chunk.
+    index: u8,
+    db: u8,
+    pop: Pop,
+}
+
+/// This node does not have the requested reply.
+pub(super) struct NotCached;
 
 impl CacheEntry {
     fn bytes(&self) -> usize {
@@ -66,6 +80,7 @@ pub(super) struct ChunkReplies {
     short: Vec<u8>,
     /// The last frame, if it is long. Empty if that frame is short, or too long to cache.
     long: Vec<u8>,
+    pops: Vec<ExecutedPop>,
     reply_count: usize,
     reply_bytes: usize,
     bytes_max: usize,
@@ -75,6 +90,13 @@ impl ChunkReplies {
     /// The chunk's replies are cached only up to this total size.
     pub(super) fn bytes_max(&self) -> usize {
         self.bytes_max
+    }
+
+    /// Call this for each write, before its reply is added.
+    pub(super) fn note_write(&mut self, db: u8, command: Command<'_>) {
+        if let (Some(pop), Ok(index)) = (Pop::of(command), u8::try_from(self.reply_count)) {
+            self.pops.push(ExecutedPop { index, db, pop });
+        }
     }
 
     pub(super) fn add(&mut self, reply: &mut ReplyWriter) {
@@ -97,8 +119,8 @@ impl ChunkReplies {
 
 impl ReplyCache {
     pub(super) fn begin(&self, head: ChunkHead, memory: &MemoryLimit) -> ChunkReplies {
-        let (short, long, bytes_max) = (Vec::new(), Vec::new(), self.bytes_max(memory));
-        ChunkReplies { head, short, long, reply_count: 0, reply_bytes: 0, bytes_max }
+        let ((short, long, pops), bytes_max) = (Default::default(), self.bytes_max(memory));
+        ChunkReplies { head, short, long, pops, reply_count: 0, reply_bytes: 0, bytes_max }
     }
 
     /// Returns the size limit for one chunk's frames, which is also the size that an eviction
@@ -134,6 +156,29 @@ impl ReplyCache {
         Some(pieces)
     }
 
+    /// Returns the write that reverses the command at `index` in a chunk, or `None` unless that
+    /// command was a blocking pop and took something.
+    pub(super) fn put_back(
+        &self,
+        id: ChunkId,
+        index: u8,
+        memory: &MemoryLimit,
+    ) -> Result<Option<PutBack>, NotCached> {
+        let position = usize::from(index);
+        let pieces = self.get(id, position..position + 1, memory).ok_or(NotCached)?;
+        let pops = &self.by_session[&id.session].pops;
+        let (Some(&ExecutedPop { db, pop, .. }), Some(frame)) =
+            (pops.iter().find(|it| it.index == index), pieces.first())
+        else {
+            return Ok(None);
+        };
+        let Ok(Some(Frame::Executed(reply))) = Frame::take(&mut frame.as_slice()) else {
+            unreachable!("the cache holds only complete replies")
+        };
+        let head = SessionAction::PutBack(id, index).command();
+        Ok(pop.reverse(reply).map(|push| PutBack { db, head, push }))
+    }
+
     /// Replaces a session's cached reply frames. Call [`ReplyCache::enforce_limit`] afterward.
     pub(super) fn insert(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
@@ -148,6 +193,7 @@ impl ReplyCache {
             reply_count: replies.reply_count,
             short: memory.share(replies.short),
             long: (!replies.long.is_empty()).then(|| memory.share(replies.long)),
+            pops: replies.pops,
         };
         self.chunk_count += 1;
         self.bytes += entry.bytes();
@@ -243,8 +289,16 @@ mod tests {
 
     fn replies(session: u64, bytes: usize) -> ChunkReplies {
         let head = ChunkHead { id: chunk(session), kind: ChunkKind::NoDryRun, is_muted: false };
-        let (short, long) = (Vec::new(), vec![0; bytes]);
-        ChunkReplies { head, short, long, reply_count: 1, reply_bytes: bytes, bytes_max: bytes }
+        let (short, long, pops) = (Vec::new(), vec![0; bytes], Vec::new());
+        ChunkReplies {
+            head,
+            short,
+            long,
+            pops,
+            reply_count: 1,
+            reply_bytes: bytes,
+            bytes_max: bytes,
+        }
     }
 
     #[test]

@@ -19,7 +19,9 @@ pub(super) use self::chunk_plan::ChunkPlan;
 use self::chunk_plan::FirstCommand;
 use super::batching::{Batches, LARGE_BYTES};
 use super::blocking::{Attempt, Blocking};
-use super::clients::{Call, Client, ClientRequest, Clients, Exec, Growth, RequestId, Resume};
+use super::clients::{
+    Call, Client, ClientRequest, Clients, Exec, Growth, PutBack, RequestId, Resume,
+};
 use super::hold::Hold;
 use super::pubsub::change_of;
 use crate::exchange::ConsensusStatus;
@@ -62,6 +64,8 @@ pub(super) enum Route<'a> {
     /// The request to open a session or settle a chunk joins the open batch, even if memory or
     /// disks are full.
     Session(SessionAction),
+    /// The write joins the open batch, even if memory is full.
+    PutBack(&'a PutBack),
     Resume(&'a Resume),
     /// The blocking command waits for its keys.
     Sleep,
@@ -115,6 +119,11 @@ impl Router<'_> {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
                 Ok(Route::Session(*action))
+            }
+            ClientRequest::PutBack(put_back) => {
+                hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
+                self.check_write(id, client, put_back.len_bytes())?;
+                Ok(Route::PutBack(put_back))
             }
             ClientRequest::Blocks => {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;

@@ -10,9 +10,11 @@
 
 mod forecast;
 mod log_command;
+mod put_back;
 
 pub use forecast::Forecast;
 pub use log_command::{ChunkHead, ChunkKind, DryRun, LogCommand, LoggedChunk, SessionAction};
+pub use put_back::{PUT_BACK_SINCE, Pop};
 
 use rules::rule;
 
@@ -95,7 +97,7 @@ pub enum Applied<'a> {
     /// The chunk ended without executing any command. Its sequence number is not consumed.
     DeclinedChunk,
     /// The chunk that starts with this command was not executed, because its sequence number was
-    /// already used or has been invalidated.
+    /// already used or has been invalidated. Also the result of putting a pop back a second time.
     VoidChunk(Command<'a>),
     /// The leader rejected the command. Tell the client that the disks are full.
     Rejected,
@@ -199,6 +201,7 @@ impl<'a> Run<'a> {
             Next::Begin(
                 LogCommand::Write(command)
                 | LogCommand::Postponable(command, _)
+                | LogCommand::PutBack { push: command, .. }
                 | LogCommand::Part(command)
                 | LogCommand::Users(command)
                 | LogCommand::Subscribers(command)
@@ -262,6 +265,9 @@ impl<'a> Run<'a> {
             LogCommand::Chunk(chunk) => self.begin_chunk(store, chunk, output),
             LogCommand::MalformedChunk => Applied::VoidChunk(Command::default()),
             LogCommand::Settle(chunk) => Applied::Settled(chunk, store.settle_chunk(chunk)),
+            LogCommand::PutBack { id, index, push } => {
+                store.put_back(self.origin, (id, index), push, output)
+            }
             LogCommand::ClearSessions => {
                 store.clear_sessions();
                 Applied::SessionsCleared

@@ -39,6 +39,7 @@ pub use limits::Limits;
 pub(crate) use limits::{BRIEF_STEPS, ORDINARY_STEPS};
 pub use long_writes::{Part, PartOutcome};
 pub(crate) use read::View;
+pub(crate) use sessions::PutBackClaim;
 pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
 pub use snapshot::{LoadError, Loader, SnapshotHead, UserReplacement};
 pub use users::{Digest, User, UserChange, UserId, Users, UsersError, UsersRequest};

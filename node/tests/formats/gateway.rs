@@ -103,6 +103,7 @@ fn messages_for_shared_upstreams_keep_their_format() {
             Request::SettlePart { id, indexes: 4..6 },
             "070200000000000000000000000000000003000000000000000400000006000000",
         ),
+        (Request::PutBack { id, index: 4 }, "1202000000000000000000000000000000030000000000000004"),
         (
             Request::Blocks(Chunk { id, waited_ms: 4, further: vec![9] }),
             "0802000000000000000000000000000000030000000000000004000000000000000100000009",

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use store::apply::SessionAction;
-use store::resp::Reply;
+use store::resp::{CommandBuf, Reply};
 
 use super::{ClientId, ClientTable, Clients, Exec, OwnedCommand, RequestId, Resume, Stage};
 use crate::data::hold::Hold;
@@ -32,6 +32,22 @@ pub enum ClientRequest {
     /// A gateway's chunk that has no separate first command, only blocks (commands or complete
     /// transactions).
     Blocks,
+    PutBack(Box<PutBack>),
+}
+
+/// The write that returns the elements of a blocking pop, for a gateway whose client has left.
+#[derive(Clone, Debug)]
+pub struct PutBack {
+    pub db: u8,
+    /// The leading arguments of the log command.
+    pub head: CommandBuf,
+    pub push: CommandBuf,
+}
+
+impl PutBack {
+    pub fn len_bytes(&self) -> usize {
+        self.head.as_command().encoded().len() + self.push.as_command().encoded().len()
+    }
 }
 
 impl Clients {

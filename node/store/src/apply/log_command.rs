@@ -32,6 +32,12 @@ pub enum LogCommand<'a> {
     /// A chunk with missing arguments. No node ever writes one.
     MalformedChunk,
     Settle(ChunkId),
+    /// See [`SessionAction::PutBack`].
+    PutBack {
+        id: ChunkId,
+        index: u8,
+        push: Command<'a>,
+    },
     ClearSessions,
 }
 
@@ -56,6 +62,9 @@ pub enum SessionAction {
     /// A prefix that marks a direct client's write as safe to postpone, because the log contains no
     /// later write from that client. Used since store version 3.
     Postponable(Option<DryRun>),
+    /// A prefix for the write that returns the elements of the pop at this index in the chunk. Used
+    /// since store version 5.
+    PutBack(ChunkId, u8),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -114,6 +123,9 @@ impl<'a> LogCommand<'a> {
                 Some(SessionAction::Postponable(dry_run)) => {
                     LogCommand::Postponable(LogCommand::peek(command), dry_run)
                 }
+                Some(SessionAction::PutBack(id, index)) => {
+                    LogCommand::PutBack { id, index, push: LogCommand::peek(command) }
+                }
                 None => LogCommand::Write(command),
             },
             _ => LogCommand::Write(command),
@@ -148,7 +160,9 @@ impl SessionAction {
         match self {
             // Pad with two empty arguments, so that the write starts at the same argument index as
             // a chunk's first command.
-            SessionAction::Postponable(_) => self.command_with(&[b"", b""]),
+            SessionAction::Postponable(_) | SessionAction::PutBack(..) => {
+                self.command_with(&[b"", b""])
+            }
             _ => self.command_with(&[]),
         }
     }

@@ -50,6 +50,14 @@ impl Store {
         self.limits = limits;
     }
 
+    /// Calls `change` as if there were no limit for the data.
+    pub(crate) fn without_data_limit<T>(&mut self, change: impl FnOnce(&mut Store) -> T) -> T {
+        let data_bytes_max = std::mem::take(&mut self.limits.data_bytes_max);
+        let result = change(self);
+        self.limits.data_bytes_max = data_bytes_max;
+        result
+    }
+
     /// Returns an error if a value may not grow to this length.
     pub(crate) fn check_length(&self, length: usize) -> Outcome {
         match self.limits.value_bytes_max as usize {

@@ -80,6 +80,23 @@ struct Session {
     /// the group's key.
     #[borsh(skip)]
     user_id: UserId,
+    /// Which pops of the last chunk have been put back. Snapshots store it separately, unless it is
+    /// empty.
+    #[borsh(skip)]
+    put_back: Indexes,
+}
+
+/// A set of positions in a chunk, with one bit for each.
+type Indexes = [u8; 32];
+const NO_INDEXES: Indexes = [0; 32];
+
+/// Whether the elements of a pop may be returned to their key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PutBackClaim {
+    Granted,
+    AlreadyDone,
+    /// The pop's chunk is not the last that its session has executed.
+    Unknown,
 }
 
 /// The sessions of one shard, sorted by id.
@@ -172,19 +189,38 @@ impl Store {
         if was_executed { Settled::Executed } else { Settled::Void }
     }
 
+    /// Records that the pop at `index` in an executed chunk is being put back. This is granted at
+    /// most once.
+    pub(crate) fn claim_put_back(&mut self, id: ChunkId, index: u8) -> PutBackClaim {
+        let is_last = |it: &&Session| it.last_number == id.number && it.was_executed;
+        let Some(&(mut session)) = self.session(id.session).filter(is_last) else {
+            return PutBackClaim::Unknown;
+        };
+        let (byte, bit) = (&mut session.put_back[usize::from(index / 8)], 1 << (index % 8));
+        if rule!(PopIsPutBackOnce, *byte & bit != 0) {
+            return PutBackClaim::AlreadyDone;
+        }
+        *byte |= bit;
+        self.sessions.put(self.keyspace.secret, session);
+        PutBackClaim::Granted
+    }
+
     pub fn clear_sessions(&mut self) {
         self.sessions = Sessions::default();
     }
 
     fn session(&self, id: SessionId) -> Option<&Session> {
-        let shard = &self.sessions.shards[shard_of(self.keyspace.secret, id)];
-        shard.get(shard.binary_search_by_key(&id, |session| session.id).ok()?)
+        self.sessions.get(self.keyspace.secret, id)
     }
 
     fn use_sequence_number(&mut self, id: ChunkId, was_executed: bool, user_id: UserId) {
+        let mut put_back = NO_INDEXES;
         if let Some(previous) = self.session(id.session) {
             let is_repeated =
                 id.number == previous.last_number && was_executed == previous.was_executed;
+            if rule!(SettleRemembersPutBack, is_repeated) {
+                put_back = previous.put_back;
+            }
             let is_allowed = id.number > previous.last_number || is_repeated;
             // Skip this assertion when a test has deliberately disabled either rule, because such
             // tests need the node to keep running to show the effect on clients.
@@ -203,6 +239,7 @@ impl Store {
             was_executed,
             used_ms: self.time_ms,
             user_id: self.owner(user_id),
+            put_back,
         };
         self.sessions.put(self.keyspace.secret, session);
     }
@@ -218,7 +255,11 @@ impl Session {
     fn hash(&self) -> u128 {
         let mut bytes = [0; 16 + 8 + 1 + 8];
         self.serialize(&mut &mut bytes[..]).expect("a serialized session has this length");
-        xxh3_128_with_seed(&bytes, self.user_id.0.into())
+        let hash = xxh3_128_with_seed(&bytes, self.user_id.0.into());
+        match self.put_back {
+            NO_INDEXES => hash,
+            indexes => hash ^ xxh3_128_with_seed(&indexes, hash as u64),
+        }
     }
 }
 
@@ -230,6 +271,11 @@ impl Default for Sessions {
 }
 
 impl Sessions {
+    fn get(&self, secret: Secret, id: SessionId) -> Option<&Session> {
+        let shard = &self.shards[shard_of(secret, id)];
+        shard.get(shard.binary_search_by_key(&id, |session| session.id).ok()?)
+    }
+
     fn shard_mut(&mut self, index: usize) -> &mut Shard {
         Arc::make_mut(&mut Arc::make_mut(&mut self.shards)[index])
     }
@@ -253,21 +299,29 @@ impl Sessions {
     }
 
     /// Returns the sessions as key-value pairs for a snapshot. A key is a user ID, or empty for
-    /// [`UserId::OPEN`].
+    /// [`UserId::OPEN`]. Each [`Session::put_back`] follows, with its session's id as the key.
     pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let used = self.shards.iter().filter(|it| rule!(SnapshotContainsSessions, !it.is_empty()));
         let runs = used.flat_map(|shard| shard.chunk_by(|one, next| one.user_id == next.user_id));
-        runs.map(|sessions| {
+        let groups = runs.map(|sessions| {
             let key = match sessions[0].user_id {
                 UserId::OPEN => Vec::new(),
                 user_id => user_id.0.to_le_bytes().to_vec(),
             };
             (key, borsh::to_vec(sessions).expect("a shard is small enough to serialize"))
-        })
+        });
+        let all = self.shards.iter().flat_map(|shard| shard.iter());
+        let with_pops = all.filter(|it| rule!(SnapshotContainsSessions, it.put_back != NO_INDEXES));
+        groups.chain(with_pops.map(|it| (it.id.0.to_le_bytes().to_vec(), it.put_back.to_vec())))
     }
 
     /// Loads one item produced by [`Sessions::save`]. Returns `None` if it is invalid.
     pub(super) fn load(&mut self, secret: Secret, key: &[u8], value: &[u8]) -> Option<()> {
+        if let Ok(id) = SessionId::try_from_slice(key) {
+            let session = *self.get(secret, id)?;
+            self.put(secret, Session { put_back: value.try_into().ok()?, ..session });
+            return Some(());
+        }
         let user_id = if key.is_empty() { UserId::OPEN } else { borsh::from_slice(key).ok()? };
         for session in Shard::try_from_slice(value).ok()? {
             self.put(secret, Session { user_id, ..session });
@@ -306,6 +360,26 @@ mod tests {
         }
         assert!(copy.accepts_chunk(chunk(7, 5)));
         assert_ne!(copy.state_hash(), store.state_hash());
+    }
+
+    #[test]
+    fn put_back_is_granted_once_per_pop_also_after_a_snapshot() {
+        let (mut store, id) = (Store::new(), chunk(7, 1));
+        store.open_session(id.session, UserId::OPEN).unwrap();
+        assert_eq!(store.claim_put_back(id, 0), PutBackClaim::Unknown);
+        store.note_executed_chunk(id, UserId::OPEN);
+        for index in 0..=u8::MAX {
+            let hash = store.state_hash();
+            assert_eq!(store.claim_put_back(id, index), PutBackClaim::Granted);
+            assert_ne!(store.state_hash(), hash);
+            let mut loader = crate::Loader::new(store.snapshot_head(), store.version());
+            store.snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
+            store = loader.finish().unwrap();
+            assert_eq!(store.claim_put_back(id, index), PutBackClaim::AlreadyDone);
+        }
+        store.note_executed_chunk(chunk(7, 2), UserId::OPEN);
+        assert_eq!(store.claim_put_back(id, 0), PutBackClaim::Unknown);
+        assert_eq!(store.claim_put_back(chunk(7, 2), 0), PutBackClaim::Granted);
     }
 
     #[test]

@@ -412,6 +412,19 @@ impl Node {
                     other => panic!("a chunk was not settled: {other:?}"),
                 }
             }
+            ("put-back", [id, at, index, push @ ..]) => {
+                let mut command = SessionAction::PutBack(chunk(id, at), number(index)).command();
+                for word in push {
+                    command.push(word);
+                }
+                let origin = self.origin(1);
+                match steps(&mut self.store, origin, command.as_command()).remove(0) {
+                    (Applied::Write(..), reply) => abbreviate(&reply),
+                    (Applied::VoidChunk(_), _) => "void".to_owned(),
+                    (Applied::Settled(_, settled), _) => format!("{settled:?}"),
+                    (other, _) => panic!("unexpected result for a put-back: {other:?}"),
+                }
+            }
             ("clear", []) => {
                 self.apply(1, SessionAction::Clear.command().as_command());
                 "done".to_owned()
