@@ -430,6 +430,8 @@ impl<'a> ConnectionTask<'a> {
         let clients = &mut self.handle.thread.borrow_mut().data.clients.table;
         clients.note_received(self.id, 0);
         clients.set_missing_bytes(self.id, 0);
+        // A gateway never half-closes, so its held writes must not start once there is a leader.
+        clients.close_upstream(self.id);
         clients.close_after_replies(self.id);
         self.handle.mailboxes.wake_data.notify_one();
     }
