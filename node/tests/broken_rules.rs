@@ -13,10 +13,10 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, blocks, chunks, cold_start, delivery, dry_runs, early_pops, forwarding, full_disks,
-    long_requests, lossy_paths, multicasts, neighbors, order, reroutes, resuming, sessions,
-    settings, shared_blocks, speculation, stalls, throttling, time, tracking, upstreams, users,
-    waiting,
+    self, abandoned_pops, blocks, chunks, cold_start, delivery, dry_runs, early_pops, forwarding,
+    full_disks, long_requests, lossy_paths, multicasts, neighbors, order, outages, reroutes,
+    resuming, sessions, settings, shared_blocks, speculation, stalls, throttling, time, tracking,
+    upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -215,6 +215,10 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     OpenKeepsExistingSession: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     OnlyHigherNumberIsExecuted: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     SettleMakesNumberVoid: chunks::late_copy_of_a_settled_chunk_is_not_executed,
+    PopIsPutBackOnce: abandoned_pops::pop_is_put_back_once_wherever_the_upstream_breaks,
+    SettleRemembersPutBack: abandoned_pops::pop_is_put_back_once_wherever_the_upstream_breaks,
+    PutBackIgnoresLimitAndPermissions:
+        abandoned_pops::pop_is_put_back_without_permission_to_push_and_while_memory_and_disks_are_full,
     EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
     ChunkFollowsItsSelect: blocks::select_applies_to_the_rest_of_its_chunk_and_to_its_upstream,
     ChunkEndsBeforeEmptyPop: shared_blocks::shared_pop_waits_if_its_neighbor_takes_the_element,
@@ -279,6 +283,12 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
         reroutes::transaction_is_executed_although_its_session_was_removed,
     SilentNodeGetsNoWrite:
         reroutes::write_is_not_executed_if_its_client_disconnects_while_all_stores_are_busy,
+    StaleWriteNeverStarts: outages::write_that_waited_in_an_outage_never_starts,
+    OutageCancelsHeldWrite: outages::write_that_a_node_held_in_an_outage_never_starts,
+    SlowFailoverIsNoOutage: outages::write_sits_out_a_slow_failover,
+    AbandonedPopIsPutBack: abandoned_pops::every_kind_of_pop_is_put_back_in_both_protocols,
+    StandInOutlastsOutage:
+        abandoned_pops::pop_of_a_client_that_the_gateway_closed_in_a_long_outage_is_put_back,
     OnlyPlainClientShares:
         reroutes::read_of_a_caching_client_is_tracked_despite_a_concurrent_neighbor,
     SharedUpstreamMatchesClientMode:

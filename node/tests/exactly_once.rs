@@ -1,6 +1,7 @@
 //! Tests of writes, transactions, chunks and key expiry across leader changes, restarts and
 //! snapshots. The nodes run without sockets, so every test is a deterministic sequence of events.
 
+pub(crate) mod abandoned_pops;
 pub(crate) mod blocks;
 pub(crate) mod chunks;
 pub(crate) mod cluster;
@@ -19,6 +20,7 @@ mod minority;
 pub(crate) mod multicasts;
 pub(crate) mod neighbors;
 pub(crate) mod order;
+pub(crate) mod outages;
 pub(crate) mod reroutes;
 pub(crate) mod resuming;
 pub(crate) mod sessions;

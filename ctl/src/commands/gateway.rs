@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// How long a client may wait while no node is available, before the gateway closes its
-    /// connection.
+    /// connection. Without a majority, new writes wait for only 2 s.
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = validate::duration)]
     hold: Duration,
     /// Memory limit for the commands and replies of all clients. When it is exceeded, the gateway

@@ -264,6 +264,9 @@ impl EventLoop {
             // Handle a client's socket error here if we are not about to read from that socket.
             // Otherwise only a read would reveal the error, and the gateway might never notice it.
             let will_read = entry.connection.can_read() && self.gateway.may_read(socket);
+            if event.is_read_closed() && matches!(entry.peer, Peer::Client) {
+                self.gateway.on_leaving(socket);
+            }
             if event.is_error() && !will_read && matches!(entry.peer, Peer::Client) {
                 self.fail(socket, &ErrorKind::ConnectionReset.into());
             }

@@ -58,6 +58,7 @@ struct Summary {
     reroute_count: u64,
     settled_count: u64,
     doubt_count: u64,
+    put_back_count: u64,
     last_upstream_error: Option<String>,
     /// Number of closed clients, by reason.
     closed: BTreeMap<String, u64>,
@@ -141,6 +142,16 @@ impl Report {
             Event::LeftInDoubt => {
                 self.metrics.count_left_in_doubt();
                 self.summary.get_or_insert_default().doubt_count += 1;
+            }
+            Event::PopPutBack => self.summary.get_or_insert_default().put_back_count += 1,
+            Event::PopLost { why } => {
+                self.metrics.count_left_in_doubt();
+                self.limiter.log("lost pop".to_owned(), |more| {
+                    error!(
+                        "a client left during a blocking pop, and any element that it popped is \
+                         lost: {why}{more}"
+                    );
+                });
             }
             Event::ClusterReplaced => {
                 warn!(
@@ -264,6 +275,13 @@ impl Report {
                 settled_writes = summary.settled_count,
                 last_error = summary.last_upstream_error,
                 "clients lost their upstream connections; rerouting them to a serving node"
+            );
+        }
+        if summary.put_back_count > 0 {
+            info!(
+                count = summary.put_back_count,
+                "a client left before the reply to its blocking pop; the element is in its queue \
+                 again"
             );
         }
         if summary.doubt_count > 0 {

@@ -1,5 +1,6 @@
 //! Runs real gateways between some of the clients and the nodes, and injects gateway faults.
 
+mod local_clients;
 mod tap;
 mod wires;
 
@@ -13,6 +14,7 @@ use super::machine::Connection;
 use super::setup::{member, node_at};
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
+use local_clients::Inbox;
 pub use wires::Direction;
 use wires::Wire;
 
@@ -28,6 +30,8 @@ pub struct Gateways {
 struct Host {
     gateway: Gateway,
     connections: BTreeMap<Socket, Connection>,
+    /// The clients that have no wire (`local_clients.rs`).
+    inboxes: BTreeMap<Socket, Inbox>,
     /// For each node and direction, the time until which no bytes pass between this machine and the
     /// node.
     cut_until_us: BTreeMap<(NodeId, Direction), u64>,
@@ -51,16 +55,17 @@ impl Simulation {
     /// others.
     fn new_host(&mut self) -> Host {
         let voters = self.checker.configuration().voters().take(*self.chance.pick(&[1, 5, 5]));
-        let has_short_timeout = !self.plan.has_single_faults && self.chance.one_in(3);
+        let has_random_faults = !self.plan.has_single_faults && !self.plan.faults.is_empty();
+        let has_short_timeout = has_random_faults && self.chance.one_in(3);
         let gateway = Gateway::new(Settings {
             seeds: voters.map(|id| member(id).client_address).collect(),
-            hold_us: if has_short_timeout { SECOND } else { 8 * SECOND },
+            hold_us: if has_short_timeout { SECOND } else { self.plan.gateway_hold_us },
             memory_bytes_max: 64 << 20,
             secret: u128::from(self.chance.next()) << 64,
         });
         let round_us_max = *self.chance.pick(&[100, 5 * MS, 20 * MS]);
-        let (connections, cut_until_us) = Default::default();
-        Host { gateway, connections, cut_until_us, round_us_max, is_in_round: false }
+        let (connections, inboxes, cut_until_us) = Default::default();
+        Host { gateway, connections, inboxes, cut_until_us, round_us_max, is_in_round: false }
     }
 
     pub(super) fn tick_gateway(&mut self, gateway: usize) {
@@ -136,8 +141,12 @@ impl Simulation {
 
     fn gateway_writes(&mut self, gateway: usize, socket: Socket) {
         let host = &mut self.gateways.hosts[gateway];
-        let (connection, bytes) = (host.connections[&socket], host.gateway.unsent(socket).to_vec());
+        let bytes = host.gateway.unsent(socket).to_vec();
         host.gateway.on_sent(socket, bytes.len());
+        if let Some(inbox) = host.inboxes.get_mut(&socket) {
+            return inbox.bytes.extend_from_slice(&bytes);
+        }
+        let connection = host.connections[&socket];
         let wire = self.gateways.wires.get_mut(&connection).expect("an open socket has a wire");
         if wire.node.is_some() {
             wire.tap.gateway_writes(&bytes);
@@ -148,7 +157,11 @@ impl Simulation {
     }
 
     fn gateway_closes(&mut self, gateway: usize, socket: Socket) {
-        let connections = &mut self.gateways.hosts[gateway].connections;
+        let Host { connections, inboxes, .. } = &mut self.gateways.hosts[gateway];
+        if let Some(inbox) = inboxes.get_mut(&socket) {
+            inbox.is_closed = true;
+            return;
+        }
         let connection = connections.remove(&socket).expect("a socket is closed once");
         if self.plan.has_single_faults && self.gateways.wires[&connection].has_client() {
             self.checker.fail(format!("a gateway closed a client: wire {}", connection.0));
@@ -162,7 +175,9 @@ impl Simulation {
             Report::NodeChanged { .. }
             | Report::PathChanged { .. }
             | Report::UpstreamLost
-            | Report::LeftInDoubt => return,
+            | Report::LeftInDoubt
+            | Report::PopPutBack
+            | Report::PopLost { .. } => return,
             Report::Settled { was_executed: true } => Some(Rare::SettledExecuted),
             Report::Settled { was_executed: false } => Some(Rare::SettledVoid),
             _ if self.plan.has_single_faults => None,

@@ -34,6 +34,7 @@ mod identities;
 mod iterations;
 mod lifecycle;
 mod machine;
+mod outages;
 mod paused_machines;
 mod peer_connections;
 mod plan;

@@ -68,6 +68,8 @@ pub struct Plan {
     pub has_actors: bool,
     /// Number of gateways. Half of the clients and actors use them.
     pub gateways: usize,
+    /// How long a gateway holds a request, unless it is one of those with a short timeout.
+    pub gateway_hold_us: u64,
     /// Whether the run has one fault at a time (`single_faults.rs`).
     pub has_single_faults: bool,
 }
@@ -370,6 +372,7 @@ impl Plan {
             types: None,
             has_actors: false,
             gateways: 0,
+            gateway_hold_us: 8 * SECOND,
             has_single_faults: false,
         };
         if chance.one_in(4) {

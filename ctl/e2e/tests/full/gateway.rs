@@ -4,6 +4,7 @@
 mod completeness;
 mod introspection;
 mod misconfiguration;
+mod outages;
 pub(crate) mod process;
 mod reuse;
 mod scenarios;

@@ -1,14 +1,17 @@
 //! The state machine for one client and its upstream connection. [`Client::advance`] decides what
 //! to send, and [`Client::handle_frame`] handles the node's replies. The rules are listed in `lib.rs`.
 
+mod abandoned_pop;
 mod broadcasting;
 mod membership;
+mod outage;
 mod rerouting;
 mod sending;
 mod sharing;
 mod visibility;
 
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use resp::gateway::{ChunkId, FURTHER_COUNT_MAX, Frame};
 use rules::{required, rule};
@@ -50,6 +53,8 @@ pub(crate) struct Shared {
     /// Clients that have offered commands for batching on a shared upstream connection since the
     /// last flush. Each is paired with the [`Key`] that selects a suitable connection.
     pub(crate) offers: Vec<(Key, Socket)>,
+    /// New stand-ins (`abandoned_pop.rs`), which are not in the table of clients yet.
+    pub(crate) stand_ins: Vec<(Socket, Client)>,
     pub(crate) reply_count: u64,
     /// See [`Gateway::durations_us`](crate::Gateway::durations_us).
     pub(crate) durations_us: Vec<u64>,
@@ -63,6 +68,11 @@ pub(crate) struct Client {
     accepted_us: u64,
     phase: Phase,
     requests: Requests,
+    /// The positions of the pending commands that have waited in an outage (`outage.rs`).
+    stale: Range<usize>,
+    /// Whether the client has closed its end. Unlike [`Phase::Draining`], this is known even while
+    /// some of its input is unread.
+    has_left: bool,
     state: State,
     upstream: Option<Upstream>,
     previous: Option<Previous>,
@@ -106,6 +116,11 @@ enum Phase {
     /// is, cancels it unless it has already been executed. Otherwise an unreachable node could
     /// still pop a job for a client that is gone.
     Leaving,
+    /// Like `Leaving`, for the stand-in of a client whose pop is at `index` in the chunk.
+    StandingIn {
+        index: u8,
+        has_popped: bool,
+    },
     /// The upstream connection is closed. The gateway flushes the remaining replies and then closes
     /// the client.
     Closing,
@@ -118,6 +133,8 @@ impl Client {
             accepted_us,
             phase: Phase::Open,
             requests: Requests::default(),
+            stale: 0..0,
+            has_left: false,
             state: State::default(),
             upstream: None,
             previous: None,
@@ -165,7 +182,12 @@ impl Client {
     /// Call this when the client has closed its end of the connection.
     pub(crate) fn hang_up(&mut self, shared: &mut Shared) {
         self.abandonment.note_hang_up(shared.now_us, &shared.stall, &mut shared.sockets);
+        self.note_leaving();
         self.end_input();
+    }
+
+    pub(crate) fn note_leaving(&mut self) {
+        self.has_left = true;
     }
 
     pub(crate) fn note_upstream_input(&mut self, shared: &Shared) {
@@ -177,6 +199,13 @@ impl Client {
     /// Makes as much progress as possible: opens an upstream connection, sends commands, or closes
     /// the client. Call this after every other method. Returns false once the client is closed.
     pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
+        // A client that has half-closed its connection could still read an element. But it looks
+        // just like one that is gone.
+        if self.has_left && self.awaits_pop(&shared.nodes) {
+            self.close(None, shared);
+        } else if self.has_stale_write(&shared.nodes) {
+            self.close(Some(Reason::NoService), shared);
+        }
         let is_blocked = self.delay() == Some(Delay::Blocked);
         let is_postponed = self.delay() == Some(Delay::Postponed);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
@@ -198,7 +227,7 @@ impl Client {
             }
             self.leave(shared);
         }
-        if self.phase == Phase::Leaving && self.chunk.is_none() {
+        if self.is_leaving() && self.chunk.is_none() {
             self.close(None, shared);
         }
         if self.phase != Phase::Closing {
@@ -290,6 +319,10 @@ impl Client {
             Frame::Reply(_) | Frame::End | Frame::RollCall(_) => upstream.awaited.pop_front(),
             _ => upstream.awaited.front().copied(),
         };
+        if self.is_stand_in() && self.handle_as_stand_in(awaited, &frame, shared) {
+            return;
+        }
+        let Some(upstream) = &mut self.upstream else { return };
         match (awaited, frame) {
             (Some(Awaited::Plain), Frame::Reply(reply)) => {
                 assert!(
@@ -383,6 +416,7 @@ impl Client {
         shared.reply_count += 1;
         shared.durations_us.extend(received_us.map(|it| shared.now_us.saturating_sub(it)));
         self.abandonment.begin_wait(shared.now_us);
+        self.shift_stale_commands();
         self.first_sent_us = None;
         self.sharing = Sharing::No;
         self.is_declined = false;
@@ -485,7 +519,8 @@ impl Client {
         if self.chunk.is_none() && !self.requests.is_empty() {
             shared.sockets.send(self.socket, error);
         }
-        if self.chunk.is_some() && self.delay() != Some(Delay::Blocked) {
+        let is_taken_back = self.is_stand_in() || self.awaits_pop(&shared.nodes);
+        if self.chunk.is_some() && self.delay() != Some(Delay::Blocked) && !is_taken_back {
             self.abandonment.note_write(shared.now_us, &mut shared.sockets);
         }
         self.close(Some(reason), shared);
@@ -494,17 +529,32 @@ impl Client {
     /// Closes the upstream connection and stops sending this client's commands. If writes are in
     /// flight, the gateway still determines their outcome before closing the client.
     pub(crate) fn leave(&mut self, shared: &mut Shared) {
-        if let (Some(node), Phase::Leaving) = (self.close_upstream(shared), self.phase) {
+        if let Some(node) = self.close_upstream(shared)
+            && self.is_leaving()
+        {
             self.search.note_broken_upstream(node, &shared.nodes);
         }
         self.phase = self.phase.max(Phase::Leaving);
     }
 
+    fn is_leaving(&self) -> bool {
+        matches!(self.phase, Phase::Leaving | Phase::StandingIn { .. })
+    }
+
     pub(crate) fn close(&mut self, reason: Option<Reason>, shared: &mut Shared) {
         self.close_upstream(shared);
         self.close_previous(shared);
-        if let Some(reason) = reason.filter(|_| self.phase < Phase::Leaving) {
-            shared.sockets.report(Event::ClientClosed(reason));
+        match reason {
+            Some(reason) if self.phase < Phase::Leaving => {
+                shared.sockets.report(Event::ClientClosed(reason));
+            }
+            Some(reason) if self.is_stand_in() => {
+                shared.sockets.report(Event::PopLost { why: reason.to_string() });
+            }
+            _ => {}
+        }
+        if reason != Some(Reason::ClusterReplaced) {
+            self.hand_over_pop(shared);
         }
         // The commands that never get a reply are often the slowest ones.
         shared.durations_us.extend(self.requests.ages_us(shared.now_us));

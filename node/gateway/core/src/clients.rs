@@ -54,6 +54,10 @@ impl Clients {
         } else {
             self.by_socket.remove(&socket);
         }
+        while let Some((socket, mut client)) = shared.stand_ins.pop() {
+            client.advance(shared);
+            self.by_socket.insert(socket, CountedClient { client, bytes: 0 });
+        }
     }
 
     /// Returns the matching clients' sockets, oldest first.

@@ -23,6 +23,13 @@ pub enum Event {
     /// A client stopped waiting for a write that was, or may have been, executed. Its library may
     /// retry the write.
     LeftInDoubt,
+    /// A blocking pop took something after its client had left, and that has been reversed.
+    PopPutBack,
+    /// A client left during a blocking pop, and whatever the pop took cannot be put back. The reason
+    /// may come from the network and is untrusted.
+    PopLost {
+        why: String,
+    },
     /// The cluster has a new UUID, for example after `paxosctl restore`.
     ClusterReplaced,
 }

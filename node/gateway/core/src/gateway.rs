@@ -83,6 +83,7 @@ impl Gateway {
             stall: Stall::default(),
             has_spare_memory: true,
             offers: Vec::new(),
+            stand_ins: Vec::new(),
             reply_count: 0,
             durations_us: Vec::new(),
             shared_count: 0,
@@ -278,6 +279,12 @@ impl Gateway {
                 self.change(socket, |_, _| {});
             }
         }
+    }
+
+    /// Call this as soon as a poll shows that a client has closed its end, before reading from any
+    /// socket. Otherwise a popped element could be sent to a client that is already gone.
+    pub fn on_leaving(&mut self, socket: Socket) {
+        self.change(socket, |client, _| client.note_leaving());
     }
 
     /// Call this when the peer has shut down its sending side. A client still receives its replies.

@@ -19,7 +19,9 @@
 //! 5. The gateway closes the client if it cannot determine the outcome of a chunk, or if a
 //!    subscriber would miss messages.
 //! 6. If a client disconnects while its chunk is blocked (as in `BLPOP`) or postponed (a long write
-//!    awaiting a dry run), the gateway settles the chunk immediately.
+//!    awaiting a dry run), the gateway settles the chunk immediately. If a blocking pop has taken an
+//!    element for it, the element is put back.
+//! 7. A write that has waited in an outage never starts. Its client is closed instead.
 //!
 //! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
 //! commands from many clients are batched together (`shared_upstreams.rs`), and many subscribers

@@ -5,6 +5,7 @@
 //! ticks, so that a pause of the gateway is not mistaken for an unresponsive node.
 
 mod census;
+mod majority;
 
 use std::collections::BTreeMap;
 
@@ -90,6 +91,7 @@ pub(crate) struct Nodes {
     leader: Option<NodeKey>,
     tick: u64,
     served_at_tick: u64,
+    ticks_without_majority: u64,
     hold_ticks: u64,
     /// See [`Nodes::note_reroutes`].
     rerouted_at_tick: Option<u64>,
@@ -111,6 +113,7 @@ impl Nodes {
             leader: None,
             tick: 0,
             served_at_tick: 0,
+            ticks_without_majority: 0,
             hold_ticks: hold_us.div_ceil(TICK_US),
             rerouted_at_tick: None,
             placement: Placement::default(),
@@ -166,6 +169,7 @@ impl Nodes {
             node.losses.forget_old(self.tick);
         }
         self.evaluate_paths(sockets);
+        self.watch_majority();
         if self.any_serves() {
             self.served_at_tick = self.tick;
             for node in self.by_key.values_mut() {

@@ -42,11 +42,10 @@ impl Search {
         self.since_tick.is_some()
     }
 
-    /// Call this on every tick. Restarts the search timeout while the client is not reading its
-    /// replies, because the client itself is then causing the delay.
-    pub(crate) fn tick(&mut self, has_unread_replies: bool, nodes: &Nodes) {
+    /// Call this on every tick.
+    pub(crate) fn tick(&mut self, restarts_timeout: bool, nodes: &Nodes) {
         self.broken.clear();
-        if self.is_active() && has_unread_replies {
+        if self.is_active() && restarts_timeout {
             self.since_tick = Some(nodes.current_tick());
         }
     }

@@ -95,6 +95,18 @@ impl SentChunk {
         ReplyStatus::New
     }
 
+    /// Like [`SentChunk::note_reply`], if the client is gone. Returns the index of the reply.
+    pub(crate) fn skip_reply(&mut self) -> usize {
+        self.was_executed = true;
+        self.next_index += 1;
+        self.next_index - 1
+    }
+
+    /// Returns the index of the client's oldest pending command, if that is in this chunk.
+    pub(crate) fn awaited_index(&self) -> Option<usize> {
+        (!self.is_complete()).then_some(self.handled_count)
+    }
+
     /// Whether the client has received replies to all its commands in this chunk.
     pub(crate) fn is_complete(&self) -> bool {
         self.handled_count == self.command_count

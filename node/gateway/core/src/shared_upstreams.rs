@@ -32,8 +32,9 @@ use crate::state::{Mode, is_error};
 
 /// Maximum number of shared upstream connections per gateway.
 pub const SHARED_UPSTREAMS_MAX: usize = 64;
-/// Batch size limits. They are below the limits at which a node ends a chunk early.
-const BATCH_COUNT_MAX: usize = 256;
+/// Batch size limits. They are below the limits at which a node ends a chunk early. Each index must
+/// fit into [`Request::PutBack`].
+const BATCH_COUNT_MAX: usize = u8::MAX as usize + 1;
 const BATCH_BYTES_MAX: usize = 48 << 10;
 /// A connection that is waiting for a reply is closed if it receives nothing for this many ticks.
 const STALLED_TICKS: u64 = 3;

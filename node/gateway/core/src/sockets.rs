@@ -123,10 +123,15 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    pub(crate) fn add(&mut self, role: Role) -> Socket {
+    /// Returns an id without a connection. All methods treat it like a closed socket.
+    pub(crate) fn new_id(&mut self) -> Socket {
         self.last_number += 1;
+        Socket(self.last_number)
+    }
+
+    pub(crate) fn add(&mut self, role: Role) -> Socket {
         self.descriptors += role.descriptors();
-        let socket = Socket(self.last_number);
+        let socket = self.new_id();
         let (unsent, unread) = Default::default();
         self.open
             .insert(socket, Connection { role, address: None, unsent, unread, may_read: true });

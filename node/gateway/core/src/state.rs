@@ -402,6 +402,12 @@ impl State {
         self.can_reroute() && !self.expects_pushes() && !has_keys && !self.is_in_transaction()
     }
 
+    /// Returns the state of a new connection that has only authenticated as this one has.
+    pub(crate) fn with_only_credentials(&self) -> State {
+        let credentials = self.credentials().map(|it| (Setting::Auth, it.to_buf()));
+        State { settings: credentials.into_iter().collect(), ..State::default() }
+    }
+
     pub(crate) fn credentials(&self) -> Option<Command<'_>> {
         self.settings.get(&Setting::Auth).map(CommandBuf::as_command)
     }

@@ -83,6 +83,7 @@ pub(crate) enum Awaited {
     Plain,
     Chunk(Form),
     Settle,
+    PutBack,
     Open(SessionId),
     /// The reply to a command that was replayed to restore the [`State`]. It is not forwarded to
     /// the client.

@@ -44,6 +44,8 @@ pub(crate) struct Rig {
     pub(crate) is_closed: bool,
     pub(crate) settled_count: usize,
     pub(crate) doubt_count: usize,
+    /// The reason of each [`Event::PopLost`].
+    pub(crate) lost_pops: Vec<String>,
     received_by_neighbor: Vec<u8>,
     /// The bytes received by each client added with [`Rig::add_worker`].
     pub(crate) workers: BTreeMap<Socket, Vec<u8>>,
@@ -89,6 +91,7 @@ impl Rig {
             is_closed: false,
             settled_count: 0,
             doubt_count: 0,
+            lost_pops: Vec::new(),
             received_by_neighbor: Vec::new(),
             workers: BTreeMap::new(),
             has_unread_eof: false,
@@ -260,6 +263,21 @@ impl Rig {
         self.gateway.stats().memory_bytes
     }
 
+    /// Returns the number of clients in the gateway, including stand-ins.
+    pub(crate) fn client_count(&self) -> usize {
+        self.gateway.stats().client_count
+    }
+
+    /// Lets the nodes execute what the clients have sent, but withholds all replies to it.
+    pub(crate) fn execute_without_replies(&mut self) {
+        self.process_outputs();
+        self.delayed = self.upstreams();
+        for _ in 0..10 {
+            self.step();
+        }
+        self.delayed.clear();
+    }
+
     pub(crate) fn hang_up(&mut self) {
         self.gateway.on_eof(self.now_us(), self.client);
     }
@@ -302,6 +320,11 @@ impl Rig {
             self.gateway.tick(self.now_us());
             self.next_tick_us = self.now_us() + TICK_US;
         }
+        for index in 0..3 {
+            let (now, node) = (self.cluster.now(index), &mut self.cluster.nodes[index]);
+            let peers = node.replica.peer_views(now).into_iter().filter(|peer| peer.connected);
+            node.data.profile.connected_peers = peers.map(|peer| peer.node.0).collect();
+        }
         self.process_outputs();
         for wire in self.wires.values_mut() {
             if self.stalled != Some(wire.index) {
@@ -335,6 +358,7 @@ impl Rig {
                 }
                 Output::Event(Event::Settled { .. }) => self.settled_count += 1,
                 Output::Event(Event::LeftInDoubt) => self.doubt_count += 1,
+                Output::Event(Event::PopLost { why }) => self.lost_pops.push(why),
                 Output::Read(_) | Output::Event(_) => {}
             }
         }

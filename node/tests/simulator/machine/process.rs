@@ -174,6 +174,8 @@ impl Process {
 
     pub fn run_data_iteration(&mut self, now: Now) -> DataIterationResult {
         let (mut result, mut effects) = (DataIterationResult::default(), data::Effects::default());
+        let peers = self.node.replica.peer_views(now).into_iter().filter(|peer| peer.connected);
+        self.node.data.profile.connected_peers = peers.map(|peer| peer.node.0).collect();
         let (data, mailbox) = (&mut self.node.data, &mut self.node.consensus.to_data);
         if let Some(served) = self.served.take() {
             data.finish_task(served);

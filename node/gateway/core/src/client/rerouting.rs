@@ -8,9 +8,15 @@ use crate::sent_chunk::Delay;
 
 impl Client {
     pub(crate) fn tick(&mut self, shared: &mut Shared) {
-        self.search.tick(shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES, &shared.nodes);
+        // A client that does not read its replies is causing the delay itself.
+        let is_excused = shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES
+            || rule!(StandInOutlastsOutage, self.is_stand_in() && !shared.nodes.any_serves());
+        self.search.tick(is_excused, &shared.nodes);
         if self.is_previous_due(&shared.nodes) {
             self.close_previous(shared);
+        }
+        if shared.nodes.expires_commands() {
+            self.expire_commands(shared);
         }
         if self.must_leave_serving_node(&shared.nodes) {
             return self.on_upstream_lost(shared);

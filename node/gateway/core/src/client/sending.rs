@@ -22,7 +22,8 @@ impl Client {
         if let Some(chunk) = &mut self.chunk {
             // The chunk was sent on an earlier connection, so ask for its outcome (settle it) on
             // this one.
-            if !matches!(upstream.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
+            let last = upstream.awaited.back();
+            if !matches!(last, Some(Awaited::Chunk(_) | Awaited::Settle | Awaited::PutBack)) {
                 let request = chunk.begin_settle();
                 upstream.send_request(&request, Some(Awaited::Settle), &mut shared.sockets);
             }
@@ -42,11 +43,10 @@ impl Client {
             Some(Awaited::Plain) => {}
             Some(_) => return,
         }
-        // Send nothing to an unresponsive node. If it is merely busy, it could execute a write
+        // Send nothing to a node that is unresponsive or has no majority. It could execute a write
         // after the client has timed out and retried.
-        if !self.requests.is_empty()
-            && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(upstream.node))
-        {
+        let is_unable = shared.nodes.is_silent(upstream.node) || shared.nodes.is_missing_majority();
+        if !self.requests.is_empty() && rule!(SilentNodeGetsNoWrite, is_unable) {
             self.search.begin(&shared.nodes);
             return;
         }

@@ -51,6 +51,11 @@ impl Exchange {
         };
         (self.roster, self.occupancy_tick) = (roster, tick);
     }
+
+    /// Whether the node was connected to this member when it last replied.
+    pub(super) fn has_peer(&self, id: u32) -> bool {
+        self.roster.as_ref().is_some_and(|roster| roster.connected.contains(&id))
+    }
 }
 
 /// What a command must reach.

@@ -139,13 +139,17 @@ fn clients_are_closed_without_a_reply_if_the_cluster_is_down() {
     harness.run_ticks(10);
     let late = harness.gateway.accept();
     harness.send(late, "INCR n");
-    harness.run_ticks(HOLD_TICKS - 10);
-    assert_eq!(harness.reasons(), []);
+    let reader = harness.gateway.accept();
+    harness.send(reader, "GET n");
     harness.run_ticks(10);
-    assert!(harness.is_closed(in_doubt));
+    assert_eq!(harness.reasons(), []);
+    harness.run_ticks(HOLD_TICKS - 20);
+    assert_eq!(harness.reasons(), [Reason::NoService]);
     assert_eq!(harness.replies(late), "");
     assert!(harness.is_closed(late));
-    assert_eq!(harness.reasons(), [Reason::NoService; 2]);
+    harness.run_ticks(10);
+    assert!(harness.is_closed(in_doubt) && harness.is_closed(reader));
+    assert_eq!(harness.reasons(), [Reason::NoService; 3]);
 }
 
 #[test]
