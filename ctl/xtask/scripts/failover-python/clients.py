@@ -28,7 +28,7 @@ QUEUES = {
     "celery": Library(_python("celery_jobs.py", "producer"), _python("celery_jobs.py", "worker")),
     "rq": Library(_python("rq_jobs.py", "producer"), _python("rq_jobs.py", "worker")),
     "bullmq": Library(_python("bullmq_jobs.py", "producer"), _python("bullmq_jobs.py", "worker")),
-    "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "1"]),
+    "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "5"]),
 }
 # Each writer appends numbers to a list named after it.
 WRITERS = {name: Library(_python(f"{name}.py"), None) for name in ["writes", "impatient", "newcomer"]}

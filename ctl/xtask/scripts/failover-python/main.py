@@ -12,6 +12,7 @@ import shutil
 import sys
 from pathlib import Path
 
+import backlog
 import experiment
 import faults
 import network
@@ -93,14 +94,14 @@ class Run:
             return ClusterWithGateway(directory, self.bin_dir, self.idle_count)
         return Cluster(directory, self.bin_dir, VOTERS[1] if name == "follower" else None)
 
-    def experiment(self, name, faults, series="check"):
+    def experiment(self, name, faults, series="check", only=None):
         store = self.store(name, self.directory / f"{name}-{series}")
         print(STORES[name], flush=True)
         if isinstance(store, RedisWithSentinel):
             print(f"  {sentinel.describe(store.binary)}")
         # These two writers need a single address that always reaches the data.
         unfit = [] if name in ["gateway", "single"] else ["impatient", "newcomer"]
-        libraries = [library for library in self.libraries if library not in unfit]
+        libraries = [library for library in only or self.libraries if library not in unfit]
         rounds = experiment.run(store, faults, libraries)
         report.print_details(rounds)
         return rounds
@@ -134,6 +135,10 @@ class Run:
                 long_pauses = list(promises.short_pauses(rounds))
                 report.print_pauses(rounds, long_pauses)
                 violations = [*promises.no_impact(rounds), *(long_pauses if is_strict else [])]
+                if "sidekiq" in self.libraries:
+                    rounds = self.experiment(name, backlog.faults(), "backlog", only=["sidekiq"])
+                    rows += [(round.fault, STORES[name], [round]) for round in rounds]
+                    violations += backlog.violations(rounds)
             elif name == "sentinel":
                 rounds = self.experiment(name, [FAULTS["kill"]] * math.ceil(count / 4))
                 rows.append((f"leaders killed: {len(rounds)}", STORES[name], rounds))

@@ -30,7 +30,13 @@ Sidekiq.error_handlers << ->(error, _context) { witness_error(error) }
 Sidekiq.logger.level = :warn
 Redis.silence_deprecations = true
 
-unless Sidekiq.server?
+if !Sidekiq.server? && ARGV.any?
+  # The argument is the size of a backlog. Its numbers are negative, so that no other producer uses them.
+  first = Process.clock_gettime(Process::CLOCK_MONOTONIC, :microsecond)
+  numbers = Array.new(Integer(ARGV[0])) { |index| -(first + index) }
+  Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
+  numbers.each { |number| witness("acknowledged", number) }
+elsif !Sidekiq.server?
   loop do
     sleep 0.1 while File.exist?("#{ENV["WITNESS"]}.pause")
     number = Process.clock_gettime(Process::CLOCK_MONOTONIC, :microsecond)
