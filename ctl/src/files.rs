@@ -3,6 +3,7 @@
 pub mod backup_file;
 pub mod backup_input;
 pub mod backup_users;
+mod redis_files;
 
 use std::fs;
 use std::io;

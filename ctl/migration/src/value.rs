@@ -30,7 +30,7 @@ pub(crate) enum Content {
     /// element more than once.
     Scanned(Scanned, Vec<Element>),
     Stream(Box<Stream>),
-    /// A value of a module-defined type, which cannot be copied. Contains the type's name.
+    /// A value of a module-defined or newer type, which cannot be copied. Contains the type's name.
     Foreign(String),
 }
 

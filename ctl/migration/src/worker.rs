@@ -104,7 +104,7 @@ impl Worker<'_> {
                 return Ok((value, None));
             }
             Content::Absent => return Err(Outcome::Done(None)),
-            Content::Foreign(name) => format!("the type {name} belongs to a module"),
+            Content::Foreign(name) => format!("keys of the type {name} cannot be copied"),
             _ if size.element_bytes_max > bytes_max => {
                 format!(
                     "the target does not accept strings or elements larger than {bytes_max} bytes"

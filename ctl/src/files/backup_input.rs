@@ -4,20 +4,18 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use super::redis_files;
 use crate::error::{Error, Result, file_error};
-
-pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind \
-                            127.0.0.1 --port 6390 --save '' --dir DIR --dbfilename \
-                            NAME`. Then run `paxosctl import redis://127.0.0.1:6390`";
 
 pub(super) const DESCRIPTORS: &str = "/proc/self/fd/";
 /// A backup starts with the kind of its header frame.
 const FIRST_BYTE: u8 = b'H';
+const UNPACK_REDIS: &str = "for data from Redis, unpack all its files into a new directory, and \
+                            pass that directory";
 
 /// Where the copy of a piped backup is kept.
 #[derive(Clone, Copy)]
@@ -56,7 +54,7 @@ impl Input {
         .map_err(&unreadable)?;
         let kind = file.metadata().map_err(&unreadable)?.file_type();
         if kind.is_dir() {
-            return Err(unreadable(io::ErrorKind::IsADirectory.into()).hint("name one file in it"));
+            return Err(not_a_backup(&[], &name, true));
         }
         if !kind.is_file() {
             file = copy(file, spool).map_err(|cause| {
@@ -64,10 +62,11 @@ impl Input {
                     .hint("save it to a file first, and pass that file")
             })?;
         }
-        let mut magic = [0; 6];
-        let length = file.read_at(&mut magic, 0).map_err(&unreadable)?;
-        ensure_backup(&magic[..length], &name)?;
         let is_named = kind.is_file() && name != Path::new("-");
+        let head = redis_files::head(&file).map_err(&unreadable)?;
+        if head.first() != Some(&FIRST_BYTE) {
+            return Err(not_a_backup(&head, &name, is_named));
+        }
         let path = if is_named { name.clone() } else { path_of(&file) };
         let bytes = file.metadata().map_err(&unreadable)?.len();
         drop(unreadable);
@@ -94,17 +93,25 @@ fn copy(mut pipe: File, spool: Spool) -> io::Result<File> {
     Ok(copy)
 }
 
-fn ensure_backup(magic: &[u8], name: &Path) -> Result<()> {
+/// Explains why a file that starts with `head` is not a backup. `is_named` is false for a pipe.
+fn not_a_backup(head: &[u8], name: &Path, is_named: bool) -> Error {
     let error = Error::usage(format!("{} is not a cluster backup", name.display()));
-    match magic {
-        [FIRST_BYTE, ..] => Ok(()),
-        [] => Err(error.because("it is empty")),
-        b"REDIS0" | b"VALKEY" => {
-            Err(error.because("it is a Redis or Valkey RDB file").hint(RDB_HINT))
+    let advice =
+        if is_named { redis_files::advice_for(name) } else { redis_files::advice_for_pipe(head) };
+    match advice {
+        Some(hints) => {
+            hints.into_iter().fold(error.because("it is Redis or Valkey data"), Error::and_hint)
         }
-        _ => Err(error.because("it does not start like one").hint(
-            "if it is compressed, encrypted or an archive, unpack it first. `-` reads the result \
-             from a pipe",
-        )),
+        None if name.is_dir() => {
+            error.because("it is a directory").hint("name one backup in it").and_hint(UNPACK_REDIS)
+        }
+        None if head.is_empty() => error.because("it is empty"),
+        None => error
+            .because("it does not start like one")
+            .hint(
+                "if it is a compressed, encrypted or archived backup, unpack it first. `-` reads \
+                 the result from a pipe",
+            )
+            .and_hint(UNPACK_REDIS),
     }
 }

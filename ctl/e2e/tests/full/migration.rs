@@ -4,6 +4,7 @@
 mod assumptions;
 mod blocking;
 mod connections;
+mod files;
 mod keyspace_events;
 mod losses;
 mod memory;
@@ -11,14 +12,11 @@ mod races;
 mod reporting;
 pub(crate) mod servers;
 
-use std::fs;
-
 use test_support::wait::blocking::eventually;
 
 use self::blocking::{is_blocked, unblock};
 use self::servers::{Cluster, INSTALLED, Redis};
 use crate::guides;
-use crate::inventory::paxosctl;
 use crate::lab_harness::CommandOutput;
 
 /// Keys of all types and sizes. The stream `jobs` has pending entries that refer to trimmed or
@@ -215,7 +213,7 @@ fn dry_run_names_each_obstacle_and_unsupported_keys_need_consent() {
     output
         .prints("problem  commands: the target does not support VADD")
         .prints("which are mostly used by tools: COMMAND DOCS, DEBUG")
-        .prints("\"vectors\": the type vectorset belongs to a module")
+        .prints("\"vectors\": keys of the type vectorset cannot be copied")
         .prints("\"huge\": the target does not accept strings or elements larger than")
         .prints("the source may evict keys")
         .prints("the source has notify-keyspace-events xE");
@@ -257,28 +255,4 @@ fn missing_keys_are_restored_from_another_cluster_and_no_other_key_changes() {
     assert_eq!(found, "3 new a b 9999999999999");
     backup.ctl(&["import", &url, "--replace"]).expect(2).prints("are the same");
     assert_eq!(backup.call("DBSIZE"), "3");
-}
-
-#[test]
-fn rdb_file_is_recognized_and_the_hint_imports_it() {
-    let cluster = Cluster::start(1);
-    let inventory = cluster.directory.path().join("mine.toml");
-    fs::write(&inventory, paxosctl(&["init", "127.0.0.1:1"]).expect(0).stdout).unwrap();
-    for name in [INSTALLED, "valkey-9"] {
-        let Some(redis) = Redis::start(name, "") else { continue };
-        redis.call(&format!("SET from {name}\nSAVE"));
-        let directory = redis.directory.path().display();
-        let file = format!("{directory}/dump.rdb");
-        let output = paxosctl(&["-i", inventory.to_str().unwrap(), "restore", &file]).expect(2);
-        output
-            .prints("it is a Redis or Valkey RDB file")
-            .prints("--dir DIR --dbfilename NAME")
-            .never_prints("corrupt");
-        cluster.ctl(&["import", &file]).expect(2).prints("--dbfilename");
-        let loaded =
-            Redis::start(name, &format!("--dir {directory} --dbfilename dump.rdb")).unwrap();
-        eventually("the file is loaded", || (loaded.call("DBSIZE") == "1").then_some(()));
-        cluster.ctl(&["import", &loaded.url, "--replace"]).expect(0);
-        assert_eq!(cluster.call("GET from"), name);
-    }
 }

@@ -33,7 +33,8 @@ pub(super) fn is_file(source: &Path) -> bool {
     match source.metadata() {
         Ok(found) => !found.file_type().is_socket(),
         Err(_) if text.contains("://") => false,
-        Err(_) => text.ends_with(".paxos") || !(text.starts_with('/') || text.contains(':')),
+        Err(_) if [".paxos", ".rdb", ".aof"].iter().any(|it| text.ends_with(it)) => true,
+        Err(_) => !(text.starts_with('/') || text.contains(':')),
     }
 }
 

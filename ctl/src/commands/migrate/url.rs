@@ -9,7 +9,6 @@ use migration::Endpoint;
 
 use crate::cluster::discovery;
 use crate::error::{Error, Result};
-use crate::files::backup_input::RDB_HINT;
 
 const HEADING: &str = "Redis server TLS options";
 
@@ -84,8 +83,7 @@ impl Url {
             "expected redis://HOST:PORT, such as redis://127.0.0.1:6379, or unix:///PATH";
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
-            None if text.ends_with(".rdb") => return Err(format!("this is a file; {RDB_HINT}")),
-            None if text.starts_with('/') => ("unix".to_owned(), text),
+            None if text.starts_with('/') && !text.ends_with(".rdb") => ("unix".to_owned(), text),
             None => return Err(syntax_hint.to_owned()),
         };
         if !matches!(scheme.as_str(), "redis" | "valkey" | "rediss" | "valkeys" | "unix") {

@@ -94,6 +94,11 @@ impl Redis {
     pub(crate) fn call(&self, lines: &str) -> String {
         call(self.address, lines)
     }
+
+    /// Kills the server, and returns its files.
+    pub(super) fn into_directory(self) -> TempDir {
+        self.directory
+    }
 }
 
 pub(crate) struct Cluster {
