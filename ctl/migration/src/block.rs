@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::config_file;
 use crate::error::{Error, Obstacle, Result, Side};
 use crate::plan::{BlockSource, Event, Operator, Plan};
-use crate::replies::Parsed;
+use crate::replies::{self, Info, Parsed};
 use crate::server::Server;
 
 const REPLICAS: &str = "min-replicas-to-write";
@@ -84,6 +85,7 @@ struct Blocked {
     address: String,
     /// The shell command that restores its previous settings.
     undo: String,
+    exempts_scripts: bool,
 }
 
 impl Blocked {
@@ -92,10 +94,14 @@ impl Blocked {
         for (name, value) in settings.changes_to(settings.unblocked()) {
             commands.push(server.cli_command(master, &format!("CONFIG SET {name} {value}")));
         }
-        if server.has_config_file(master).await? {
+        if config_file::why_not_rewritable(server, master).await?.is_none() {
             commands.push(server.cli_command(master, "CONFIG REWRITE"));
         }
-        Ok(Blocked { address: server.facts.masters[master].clone(), undo: commands.join(" && ") })
+        Ok(Blocked {
+            address: server.facts.masters[master].clone(),
+            undo: commands.join(" && "),
+            exempts_scripts: exempts_scripts(&server.info("server").await?),
+        })
     }
 
     async fn find_all(server: &mut Server<'_>) -> Result<Vec<Blocked>> {
@@ -111,13 +117,14 @@ impl Blocked {
     }
 
     fn report(&self, operator: &dyn Operator) {
-        operator.notify(Event::Blocked { address: &self.address, undo: &self.undo });
+        let Blocked { address, undo, exempts_scripts } = self;
+        operator.notify(Event::Blocked { address, undo, exempts_scripts: *exempts_scripts });
     }
 }
 
 /// Returns one obstacle for each master of the target that an earlier import has blocked.
 pub(crate) async fn target_obstacles(target: &mut Server<'_>) -> Result<Vec<Obstacle>> {
-    let obstacle = |Blocked { address, undo }| Obstacle {
+    let obstacle = |Blocked { address, undo, .. }| Obstacle {
         topic: "target",
         text: format!("{address} rejects writes, because an import blocked it"),
         remedy: format!("make sure that no application uses it, and unblock it with `{undo}`"),
@@ -136,15 +143,34 @@ pub(crate) async fn source_obstacle(
         return Ok(None);
     }
     if let Some(why) = why_impossible(source).await? {
-        return Ok(Some(Obstacle {
-            topic: "block",
-            text: format!("writes on the source cannot be blocked at cutover: {why}"),
-            remedy: "add --no-block-source, and make sure that every application stops, because \
-                     later writes to the source are lost"
-                .to_owned(),
-        }));
+        return Ok(Some(impossible(&why)));
     }
-    Ok(partial_obstacle(plan, is_partial))
+    Ok(script_obstacle(source).await?.or(partial_obstacle(plan, is_partial)))
+}
+
+fn impossible(why: &str) -> Obstacle {
+    Obstacle {
+        topic: "block",
+        text: format!("writes on the source cannot be blocked at cutover: {why}"),
+        remedy: "add --no-block-source, and make sure that every application stops, because later \
+                 writes to the source are lost"
+            .to_owned(),
+    }
+}
+
+/// Whether a server lets scripts write although it has too few replicas.
+pub(crate) fn exempts_scripts(info: &Info) -> bool {
+    let mut versions = info.values("redis_version").filter_map(replies::version);
+    versions.any(|it| it < [6, 0, 17] || ([6, 1, 0]..[6, 2, 7]).contains(&it))
+}
+
+/// Returns an obstacle if applications run scripts that the block would not stop.
+pub(crate) async fn script_obstacle(source: &mut Server<'_>) -> Result<Option<Obstacle>> {
+    let info = source.info("all").await?;
+    let runs_scripts =
+        info.calls().any(|(name, count)| matches!(name, "eval" | "evalsha") && count > 0);
+    let why = "it runs scripts, which ignore the block before Redis 6.0.17 and 6.2.7";
+    Ok((runs_scripts && exempts_scripts(&info)).then(|| impossible(why)))
 }
 
 /// Returns an obstacle if the block would affect other applications without the operator's consent.
@@ -204,7 +230,7 @@ pub(crate) async fn check(source: &mut Server<'_>) -> Result<()> {
 /// Makes the block survive a restart, and warns about each way in which it can still be lost.
 pub(crate) async fn persist(source: &mut Server<'_>, operator: &dyn Operator) -> Result<()> {
     for master in 0..source.facts.masters.len() {
-        if let Err(why) = source.save_settings(master).await? {
+        if let Err(why) = config_file::save(source, master).await? {
             operator.notify(Event::Warning(&format!(
                 "a restart of {} unblocks it ({why}); shut it down and keep it from starting again",
                 source.facts.masters[master]

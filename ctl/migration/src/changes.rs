@@ -113,7 +113,7 @@ impl Feed {
         if self.uses_events && !publishes_all_events(side).await? {
             return Err(side.unsuitable(
                 "its notify-keyspace-events setting changed during the migration, so it no longer \
-                 reports all changes; run `CONFIG SET notify-keyspace-events KEA` on it",
+                 reports all changes; add the flags E and A to it again",
             ));
         }
         let statistics = side.info("commandstats").await?;

@@ -4,6 +4,7 @@
 //! The source's flags are added to the target's, which other applications may rely on. This happens
 //! after the last key is copied, so that the copy's own writes publish no additional events.
 
+use crate::config_file;
 use crate::error::{Error, Result, Side};
 use crate::plan::{Event, Operator, Plan};
 use crate::server::Server;
@@ -91,7 +92,7 @@ pub(crate) async fn copy(
         let flags = add_flags(target, master, &wanted).await?;
         unknown += &missing(&missing(&wanted, &flags), &unknown);
         if !target.facts.is_paxos
-            && let Err(why) = target.save_settings(master).await?
+            && let Err(why) = config_file::save(target, master).await?
         {
             operator.notify(Event::Warning(&format!(
                 "a restart of {} resets {SETTING} ({why}); add {flags} to its configuration",

@@ -24,6 +24,7 @@ mod block;
 mod changes;
 mod claim;
 mod conditions;
+mod config_file;
 mod copier;
 mod digest;
 mod error;

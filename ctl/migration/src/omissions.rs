@@ -15,14 +15,14 @@ struct Product {
     name: &'static str,
     /// The `INFO` field that holds its version.
     field: &'static str,
-    /// The newest major and minor version covered by the tests (`ctl/xtask/scripts/servers`).
+    /// The newest major and minor version whose key properties we know, and have tested.
     tested: (u32, u32),
 }
 
 /// Check for Valkey first, because a Valkey server also reports `redis_version`.
 const PRODUCTS: [Product; 2] = [
-    Product { name: "Valkey", field: "valkey_version", tested: (9, 1) },
-    Product { name: "Redis", field: "redis_version", tested: (8, 8) },
+    Product { name: "Valkey", field: "valkey_version", tested: (9, 2) },
+    Product { name: "Redis", field: "redis_version", tested: (8, 12) },
 ];
 
 pub(crate) struct Omission {
@@ -113,8 +113,8 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Omissio
 async fn add_losses(plan: &Plan, copier: &mut Copier<'_>, all: &mut Omissions) -> Result<()> {
     let info = copier.connections().source.info("default").await?;
     if let Some(text) = untested_version(&info) {
-        let remedy = "use a newer paxosctl, or check in the source's release notes that your \
-                      applications use no new key properties, and add --allow-newer-source";
+        let remedy = "check in the source's release notes that your applications use no new key \
+                      properties, and add --allow-newer-source";
         all.add_loss(plan.accepted.unknown_properties, "version", text, remedy);
     }
     // With `follows`, `conditions.rs` rejects a replica in any case.
@@ -180,12 +180,9 @@ async fn add_keyspace_events(
 /// properties that the migration does not read, and the comparison would not notice their loss,
 /// because it reads keys the same way as the copy does.
 fn untested_version(info: &replies::Info) -> Option<String> {
-    let numbers = |version: &str| {
-        let mut parts = version.split('.');
-        Some((parts.next()?.parse::<u32>().ok()?, parts.next()?.parse::<u32>().ok()?))
-    };
     PRODUCTS.into_iter().find_map(|Product { name, field, tested }| {
-        let version = info.values(field).find(|it| numbers(it).is_none_or(|it| it > tested))?;
+        let is_newer = |it: &&str| replies::version(it).is_none_or(|it| (it[0], it[1]) > tested);
+        let version = info.values(field).find(is_newer)?;
         let (major, minor) = tested;
         Some(format!(
             "the source is {name} {version}, but migration is only tested up to {major}.{minor}, \

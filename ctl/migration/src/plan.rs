@@ -204,6 +204,8 @@ pub enum Event<'a> {
     Blocked {
         address: &'a str,
         undo: &'a str,
+        /// Whether scripts can still write, because the server is old.
+        exempts_scripts: bool,
     },
     /// The migration has failed, and this master of the source accepts writes again.
     Unblocked {

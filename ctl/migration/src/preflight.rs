@@ -330,6 +330,11 @@ impl Findings {
                 self.add_obstacle(Level::Warning, Obstacle { text, ..obstacle });
             }
             None if plan.block == BlockSource::Never => {}
+            None if block::exempts_scripts(&source.info("server").await?) => {
+                let text = "with --follow, the source will reject writes from the cutover on, \
+                            except those of scripts; it has run none since startup";
+                self.add(Level::Warning, "block", text);
+            }
             None => {
                 let text = "with --follow, the source will reject writes from the cutover on";
                 self.add(Level::Ok, "block", text);

@@ -375,6 +375,7 @@ impl<'a> Migration<'a> {
         self.is_partial |= omissions::is_partial(self.plan, &mut self.copier).await?;
         let source = &mut self.copier.connections().source;
         reject_if_any(block::partial_obstacle(self.plan, self.is_partial))?;
+        reject_if_any(block::script_obstacle(source).await?)?;
         let command_count = self.block.apply(source, self.operator).await?;
         if let Some(feed) = &mut self.feed {
             feed.record_own_config_sets(command_count);

@@ -86,6 +86,12 @@ pub(crate) fn page(reply: Reply) -> Parsed<(Option<Bytes>, Vec<Bytes>)> {
     Ok(((cursor != "0").then_some(cursor), strings(items)?))
 }
 
+/// Parses the major, minor and patch number of a version. A missing patch number counts as 0.
+pub(crate) fn version(text: &str) -> Option<[u32; 3]> {
+    let mut numbers = text.split('.').map(|part| part.parse().ok());
+    Some([numbers.next()??, numbers.next()??, numbers.next().flatten().unwrap_or(0)])
+}
+
 /// The concatenated `INFO` replies from all masters of the source or the target.
 pub(crate) struct Info(pub(crate) String);
 

@@ -227,6 +227,14 @@ impl<'a> Server<'a> {
                 replies::no_error(reply).map_err(rejected)?;
             }
         }
+        if self.side == Side::Source {
+            // Reading all keys must not change which of them the source evicts next. Servers before
+            // Redis 7.2 reply with an error.
+            connection
+                .call(&["CLIENT", "NO-TOUCH", "ON"].map(str::as_bytes))
+                .await
+                .map_err(lost)?;
+        }
         if self.selected_db != 0 {
             let reply =
                 connection.call(&[b"SELECT", &arg(self.selected_db)]).await.map_err(lost)?;
@@ -326,16 +334,6 @@ impl<'a> Server<'a> {
     ) -> Result<Parsed<()>> {
         let reply = self.query(master, &["CONFIG", "SET", name, value].map(str::as_bytes)).await?;
         Ok(replies::no_error(reply).map(drop))
-    }
-
-    /// Writes a master's settings to its configuration file. The inner error is the master's reply.
-    pub(crate) async fn save_settings(&mut self, master: usize) -> Result<Parsed<()>> {
-        Ok(replies::no_error(self.query(master, &[b"CONFIG", b"REWRITE"]).await?).map(drop))
-    }
-
-    pub(crate) async fn has_config_file(&mut self, master: usize) -> Result<bool> {
-        let info = Info(self.get(master, &[b"INFO", b"server"], replies::text).await?);
-        Ok(info.values("config_file").any(|path| !path.is_empty()))
     }
 
     pub(crate) async fn info(&mut self, section: &str) -> Result<Info> {

@@ -33,8 +33,8 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
         Failure::CannotFollow(reply) => Error::usage(format!("cannot track changes on {source}"))
             .because(sanitize_text(&reply))
             .hint(
-                "allow CLIENT TRACKING, or send it `CONFIG SET notify-keyspace-events KEA`. \
-                 Otherwise, stop your applications first and omit --follow",
+                "allow CLIENT TRACKING. Keyspace events work too, if notify-keyspace-events has the \
+                 flags E and A, and CONFIG GET and PSUBSCRIBE are allowed. Otherwise, stop your applications first and omit --follow",
             ),
         Failure::Rejected(obstacles) => {
             let mut error = Error::new(Kind::Guard, format!("cannot migrate safely from {source}"));

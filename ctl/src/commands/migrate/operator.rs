@@ -113,9 +113,10 @@ impl Operator for Terminal<'_> {
                     describe_pause(expected_pause)
                 ));
             }
-            Event::Blocked { address, undo } => {
+            Event::Blocked { address, undo, exempts_scripts } => {
+                let exception = if exempts_scripts { ", except those of scripts" } else { "" };
                 let hint = format!(
-                    "{} now rejects writes; to undo this, run `{undo}`",
+                    "{} now rejects writes{exception}; to undo this, run `{undo}`",
                     sanitize_word(address)
                 );
                 if self.undo_hints.borrow_mut().insert(address.to_owned(), hint.clone()).is_none() {

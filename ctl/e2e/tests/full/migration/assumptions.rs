@@ -7,7 +7,7 @@ use migration::{Error, ExistingKeys, Level, Summary};
 use test_support::wait::blocking::eventually;
 
 use super::races::{Pair, Script};
-use super::servers::{INSTALLED, Redis};
+use super::servers::{Cluster, INSTALLED, Redis};
 
 const EVENTS: &str = "ACL SETUSER default -client\nCONFIG SET notify-keyspace-events EA";
 
@@ -187,4 +187,22 @@ async fn everything_not_copied_is_listed_even_if_it_appears_during_the_migration
         assert!(steps.borrow().contains(words), "{words}: {steps:?}");
         assert!(summary.left_behind.concat().contains(words), "{words}: {summary:?}");
     }
+}
+
+#[test]
+fn import_does_not_change_which_keys_the_source_evicts() {
+    let redis = Redis::start("redis-8.8", "--maxmemory-policy allkeys-lfu --lfu-decay-time 0");
+    let (Some(redis), cluster) = (redis, Cluster::start(1)) else { return };
+    let before = redis.call("SET cold 1\nOBJECT FREQ cold");
+    cluster.ctl(&["import", &redis.url]).expect(0);
+    assert_eq!(redis.call("SELECT 0\nOBJECT FREQ cold"), before);
+}
+
+#[test]
+fn hint_for_a_source_that_hides_its_keyspace_events_names_config_get() {
+    let redis = Redis::start(INSTALLED, "--notify-keyspace-events KEA");
+    let (Some(redis), cluster) = (redis, Cluster::start(1)) else { return };
+    redis.call("ACL SETUSER default -client -config");
+    let output = cluster.ctl(&["import", &redis.url, "--follow", "--no-block-source"]).expect(2);
+    output.prints("CONFIG GET and PSUBSCRIBE are allowed");
 }

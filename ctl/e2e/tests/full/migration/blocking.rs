@@ -1,6 +1,8 @@
 //! Tests that the source rejects writes from the cutover on, and when it must not.
 
 use std::cell::RefCell;
+use std::fs;
+use std::io::Write;
 use std::pin::Pin;
 use std::process::Command;
 
@@ -29,8 +31,13 @@ pub(super) fn unblock(output: &CommandOutput, password: Option<&str>) {
 #[test]
 fn block_is_the_default_survives_a_restart_and_the_printed_command_undoes_it() {
     // A lag of 0 disables `min-replicas-to-write`, so this server accepts writes.
-    let file = "min-replicas-to-write 2\nmin-replicas-max-lag 0\nuser ann on >secret ~* &* +@all";
-    let (Some(mut redis), cluster) = (Redis::with_file(file), Cluster::start(1)) else { return };
+    let mut users = tempfile::NamedTempFile::new().unwrap();
+    writeln!(users, "user ann on >secret ~* &* +@all").unwrap();
+    let file = format!(
+        "min-replicas-to-write 2\nmin-replicas-max-lag 0\naclfile {}",
+        users.path().display()
+    );
+    let (Some(mut redis), cluster) = (Redis::with_file(&file), Cluster::start(1)) else { return };
     let before = redis.call(SETTINGS);
     redis.call("SET k v");
     let url = format!("redis://ann@{}", redis.address);
@@ -60,6 +67,42 @@ fn block_is_the_default_survives_a_restart_and_the_printed_command_undoes_it() {
     let export = cluster.follow(&["export", &redis.url, "--delete", "--follow", "--yes"]);
     export.cut_over().prints("the source still accepts writes");
     assert_eq!(redis.call("GET k"), "v");
+}
+
+/// A module that only registers its name.
+const MODULE: &str = r#"int RedisModule_OnLoad(void **context) {
+    void (*describe)(void *, const char *, int, int);
+    ((int (*)(const char *, void *)) *context)("RedisModule_SetModuleAttribs", &describe);
+    describe(context, "tiny", 1, 1);
+    return 0;
+}"#;
+
+#[test]
+fn configuration_file_is_not_rewritten_if_the_server_might_not_start_again() {
+    let (directory, cluster) = (tempfile::tempdir().unwrap(), Cluster::start(1));
+    let path = |name| directory.path().join(name).display().to_string();
+    fs::write(path("tiny.c"), MODULE).unwrap();
+    let compile = ["-shared", "-fPIC", "-o", &path("tiny.so"), &path("tiny.c")];
+    CommandOutput::of(Command::new("cc").args(compile).output().unwrap()).expect(0);
+    // An export adds these flags, and then tries to save them.
+    cluster.call("CONFIG SET notify-keyspace-events Ex");
+    for line in [
+        &format!("loadmodule {}", path("tiny.so")),
+        "user ann on >secret ~* +@all",
+        "user default on nopass ~* &* +@all -keys",
+    ] {
+        fs::write(path("included.conf"), line).unwrap();
+        let include = format!("include {}", path("included.conf"));
+        let Some(redis) = Redis::with_file(&include) else { return };
+        let import = cluster.follow(&["import", &redis.url, "--follow"]).cut_over();
+        assert!(is_blocked(&redis));
+        unblock(&import, None);
+        let export = cluster.ctl(&["export", &redis.url]).expect(0);
+        let file = fs::read_to_string(redis.directory.path().join("redis.conf")).unwrap();
+        assert_eq!(file.trim(), include, "{line}");
+        import.prints("unblocks it");
+        export.prints("resets notify-keyspace-events");
+    }
 }
 
 #[test]

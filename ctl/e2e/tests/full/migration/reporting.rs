@@ -7,6 +7,7 @@ use std::thread;
 use bytes::BytesMut;
 use redis_client::resp::{self, Reply};
 
+use super::blocking::unblock;
 use super::servers::{Cluster, INSTALLED, Redis};
 
 /// Returns the command that loads a library with one function.
@@ -75,9 +76,9 @@ fn target_keeps_no_old_version_of_skipped_data() {
     assert_eq!(redis.call("SELECT 2\nEXISTS grows"), "OK 0");
 }
 
-/// Runs a proxy that imitates a newer server, and returns its URL. It reports the version stored in
+/// Runs a proxy that imitates another version, and returns its URL. It reports the version stored in
 /// the key `version`, and an expiry time for every set member named `brief`.
-fn newer_server(redis: SocketAddr) -> String {
+fn other_version(redis: SocketAddr) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
     thread::spawn(move || {
@@ -120,29 +121,53 @@ fn forward_requests(mut client: TcpStream, mut server: TcpStream) -> io::Result<
 #[test]
 fn source_newer_than_the_tested_versions_is_rejected_unless_allowed() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
-    let url = newer_server(redis.address);
+    let url = other_version(redis.address);
     let import = |version: &str, option| {
         redis.call(&format!("SET version \"{version}\""));
         cluster.ctl(&["import", &url, option])
     };
     let valkey = |version| format!(r"redis_version:7.2.4\r\nvalkey_version:{version}");
-    import("redis_version:8.8.9", "--dry-run").expect(0).never_prints("only tested");
-    import(&valkey("9.1.3"), "--dry-run").expect(0).never_prints("only tested");
+    import("redis_version:8.12.9", "--dry-run").expect(0).never_prints("only tested");
+    import(&valkey("9.2.3"), "--dry-run").expect(0).never_prints("only tested");
     import(&valkey("10.0.0"), "--dry-run").expect(7).prints("Valkey 10.0.0, but migration is only");
-    import("redis_version:8.12.0", "--yes").expect(7).prints("--allow-newer-source");
+    import("redis_version:8.14.0", "--yes").expect(7).prints("--allow-newer-source");
     assert_eq!(cluster.call("DBSIZE"), "0");
-    let output = import("redis_version:8.12.0", "--allow-newer-source").expect(0);
-    output.prints("Redis 8.12.0, but migration is only tested");
+    let output = import("redis_version:8.14.0", "--allow-newer-source").expect(0);
+    output.prints("Redis 8.14.0, but migration is only tested");
+}
+
+#[test]
+fn source_whose_scripts_ignore_the_block_is_not_reported_as_blocked() {
+    let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
+    let url = other_version(redis.address);
+    let import = ["import", &url, "--follow", "--yes"];
+    let dry_run = |version: &str| {
+        redis.call(&format!("SET version redis_version:{version}"));
+        cluster.ctl(&[&import[..], &["--dry-run"]].concat())
+    };
+    dry_run("6.2.6").expect(0).prints("except those of scripts");
+    let output = cluster.follow(&import).cut_over();
+    unblock(&output, None);
+    output.prints("now rejects writes, except those of scripts");
+    cluster.call("FLUSHALL");
+
+    let mut following = cluster.follow(&import);
+    redis.call("EVAL return 0");
+    following.press_enter();
+    following.end().expect(7).prints("ignore the block").never_prints("now rejects writes");
+    dry_run("6.0.16").expect(7).prints("--no-block-source");
+    for version in ["6.0.17", "6.2.7"] {
+        dry_run(version).expect(0).never_prints("ignore the block");
+    }
 }
 
 #[test]
 fn set_whose_members_expire_is_not_copied_without_their_deadlines() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
-    let url = newer_server(redis.address);
+    let url = other_version(redis.address);
     redis.call("SET version redis_version:8.12.0\nSADD plain a b\nSADD bans a brief");
     let reason = "\"bans\": the target does not support set member expiry";
-    let import =
-        |more: &[&str]| cluster.ctl(&[&["import", &url, "--allow-newer-source"], more].concat());
+    let import = |more: &[&str]| cluster.ctl(&[&["import", &url], more].concat());
     import(&[]).expect(2).prints(reason);
     import(&["--dry-run"]).expect(7).prints(reason);
     import(&["--skip-unsupported", "--yes"]).expect(0).prints(reason);
