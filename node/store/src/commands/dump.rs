@@ -50,10 +50,18 @@ const EXPIRING_HASH: u8 = 24;
 const EXPIRING_HASH_IN_LISTPACK: u8 = 25;
 const REDIS_8_6_STREAM: u8 = 26;
 const REDIS_8_8_STREAM: u8 = 27;
+const TEMPLATE_HASH_IN_LISTPACK: u8 = 29;
+const TEMPLATE_HASH: u8 = 31;
 
 // A quicklist node holds either one large item or a listpack.
 const PLAIN_NODE: u64 = 1;
 const PACKED_NODE: u64 = 2;
+
+// How a hash with a template stores its field names.
+const PACKED_NAMES: u64 = 0;
+const PLAIN_NAMES: u64 = 1;
+/// The working memory for such a name, on top of its length.
+const NAME_OVERHEAD_BYTES: usize = 64;
 
 /// `DUMP key`
 fn dump(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
@@ -125,7 +133,7 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
             time_form.deadline(ttl, db.view().now_ms()).ok_or(invalid_time_error(b"restore"))?,
         ),
     };
-    let mut input = Reader::open(payload, db.execution)?;
+    let mut input = Reader::open(payload, db.execution, db.store.version())?;
     let existed = db.silently(|db| -> Outcome<bool> {
         let existed = db.delete(key)?;
         read_value(db, key, &mut input)?;
@@ -175,6 +183,7 @@ fn restore_options(mut args: Args<'_>) -> Outcome<(bool, TimeFormat)> {
 fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
     let [rdb_type] = input.bytes()?;
     let is_new = db.store.version() >= 4 && !input.is_from_valkey;
+    let has_templates = db.store.version() >= 5 && !input.is_from_valkey;
     let kind = match rdb_type {
         STRING => {
             let value = input.string()?;
@@ -195,6 +204,7 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
         LIST | LIST_IN_ZIPLIST | LIST_OF_ZIPLISTS | QUICKLIST => Kind::List,
         SET | SET_IN_INTSET | SET_IN_LISTPACK => Kind::Set,
         HASH | HASH_IN_ZIPLIST | HASH_IN_LISTPACK => Kind::Hash,
+        TEMPLATE_HASH | TEMPLATE_HASH_IN_LISTPACK if has_templates => Kind::Hash,
         SORTED_SET | SORTED_SET_WITH_TEXT_SCORES => Kind::SortedSet,
         SORTED_SET_IN_ZIPLIST | SORTED_SET_IN_LISTPACK => Kind::SortedSet,
         _ => return Err(bad_format()),
@@ -214,6 +224,7 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
             }
         }
         QUICKLIST => builder.add_nodes(input)?,
+        TEMPLATE_HASH | TEMPLATE_HASH_IN_LISTPACK => builder.add_template(rdb_type, input)?,
         _ => builder.add_plain(rdb_type, input)?,
     }
     builder.flush()
@@ -263,7 +274,7 @@ impl Builder<'_, '_> {
     }
 
     fn add_listpack(&mut self, listpack: &[u8]) -> Outcome {
-        let mut items = Items::of(listpack).ok_or_else(bad_format)?;
+        let mut items = Items::of(listpack, self.db.store.version()).ok_or_else(bad_format)?;
         self.add_items(std::iter::from_fn(|| items.string()))
     }
 
@@ -295,6 +306,47 @@ impl Builder<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Redis 8.10 can share field names between hashes. Such a hash has all its names first, and
+    /// then the values. A listpack of values starts with the ID of the template.
+    fn add_template(&mut self, rdb_type: u8, input: &mut Reader<'_>) -> Outcome {
+        let (version, mut names) = (self.db.store.version(), Vec::new());
+        let view = self.db.view();
+        let mut add_name = |name: Cow<'_, [u8]>| -> Outcome {
+            view.spend(1)?;
+            view.budget().hold(NAME_OVERHEAD_BYTES + name.len())?;
+            names.push(name.into_owned());
+            Ok(())
+        };
+        match input.number()? {
+            PACKED_NAMES => {
+                let listpack = input.string()?;
+                let mut items = Items::of(&listpack, version).ok_or_else(bad_format)?;
+                while let Some(name) = items.string() {
+                    add_name(name)?;
+                }
+            }
+            PLAIN_NAMES => {
+                for _ in 0..input.number()? {
+                    add_name(input.string()?)?;
+                }
+            }
+            _ => return Err(bad_format()),
+        }
+        if rdb_type == TEMPLATE_HASH {
+            for name in names {
+                self.add(name.into(), input.string()?.into_owned())?;
+            }
+            return Ok(());
+        }
+        let listpack = input.string()?;
+        let mut values = Items::of(&listpack, version).ok_or_else(bad_format)?;
+        values.integer().ok_or_else(bad_format)?;
+        for name in names {
+            self.add(name.into(), values.string().ok_or_else(bad_format)?.into_owned())?;
+        }
+        require(values.is_empty())
     }
 
     /// An *intset* consists of the integer width (u32), the count (u32) and the integers.

@@ -20,8 +20,10 @@ use crate::state::Execution;
 const VERSION: u16 = 10;
 /// The newest RDB versions that we can read. New versions add value encodings but never change
 /// existing ones.
-const REDIS_8_VERSION: u16 = 14;
-const VALKEY_9_VERSION: u16 = 80;
+const REDIS_8_8_VERSION: u16 = 14;
+const REDIS_8_12_VERSION: u16 = 17;
+const VALKEY_9_0_VERSION: u16 = 80;
+const VALKEY_9_2_VERSION: u16 = 81;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// Bytes processed per budget step. Checksumming and decompression are slower than copying.
 pub(super) const BYTES_PER_STEP: usize = 16;
@@ -54,17 +56,25 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Checks a `DUMP` payload's version and checksum.
-    pub(super) fn open(payload: &'a [u8], execution: &'a Execution) -> Outcome<Reader<'a>> {
+    pub(super) fn open(
+        payload: &'a [u8],
+        execution: &'a Execution,
+        store_version: u32,
+    ) -> Outcome<Reader<'a>> {
         let wrong = || error("ERR DUMP payload version or checksum are wrong");
         execution.spend(payload.len() / BYTES_PER_STEP)?;
         let (checked, checksum) = payload.split_last_chunk().ok_or_else(wrong)?;
         let (rest, version) = checked.split_last_chunk().ok_or_else(wrong)?;
-        if !matches!(u16::from_le_bytes(*version), 0..=REDIS_8_VERSION | VALKEY_9_VERSION)
-            || u64::from_le_bytes(*checksum) != CHECKSUM.checksum(checked)
-        {
+        let version = u16::from_le_bytes(*version);
+        let is_known = if store_version >= 5 {
+            matches!(version, 0..=REDIS_8_12_VERSION | VALKEY_9_0_VERSION..=VALKEY_9_2_VERSION)
+        } else {
+            matches!(version, 0..=REDIS_8_8_VERSION | VALKEY_9_0_VERSION)
+        };
+        if !is_known || u64::from_le_bytes(*checksum) != CHECKSUM.checksum(checked) {
             return Err(wrong());
         }
-        let is_from_valkey = u16::from_le_bytes(*version) == VALKEY_9_VERSION;
+        let is_from_valkey = version >= VALKEY_9_0_VERSION;
         Ok(Reader { rest: Input(rest), is_from_valkey, execution })
     }
 

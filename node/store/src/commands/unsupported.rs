@@ -1,5 +1,5 @@
-//! What this store leaves out of Redis 8.8. Errors and the manual take their reasons from
-//! [`OMISSIONS`], and a test compares it with the `COMMAND DOCS` of that release.
+//! What this store leaves out of Redis 8.12 and Valkey 9.2. Errors and the manual take their reasons
+//! from [`OMISSIONS`], and a test compares it with the `COMMAND DOCS` of Redis 8.8.
 
 use crate::resp::Reply;
 use crate::spec::{CommandContext, Spec, container, for_display, help, local};
@@ -46,6 +46,36 @@ pub const OMISSIONS: &[Omission] = &[
         reason: "this store does not have arrays. Use a list or a hash",
     },
     Omission {
+        names: "PHDEL, PHGET, PHGETALL, PHMGET, PHMSET, PHPATHCOUNT, PHPATHDEL, PHPATHEXISTS, \
+            PHPATHSCAN, PHPREFIXES, PHSCAN, PHSET",
+        reason: "this store does not have path hashes. Use one hash for each path",
+    },
+    Omission {
+        names: "BITCONVERT, BITRANGEINTARRAY, BITROAROP",
+        reason: "this store does not have compressed bitmaps. Use `SETBIT` on a string",
+    },
+    Omission {
+        names: "SADDEX, SEXPIRE, SEXPIREAT, SEXPIRETIME, SPERSIST, SPEXPIRE, SPEXPIREAT, \
+            SPEXPIRETIME, SPTTL, STTL",
+        reason: "set members do not expire. Use a hash with `HEXPIRE`",
+    },
+    Omission {
+        names: "BLMOVEM, BZMOVE, LMOVEM, SDIFFCARD, SUNIONCARD, ZMOVE, ZMOVEMEMBER",
+        reason: "these are newer than Redis 8.8. Combine older commands in a script, and wait with \
+            `BLMOVE` or `BZPOPMIN`",
+    },
+    Omission { names: "HIMPORT", reason: "hashes do not share their field names. Use `HSET`" },
+    Omission {
+        names: "XREAD … MAXCOUNT, XREAD … MAXSIZE, XREADGROUP … MAXCOUNT, XREADGROUP … MAXSIZE",
+        reason: "these are newer than Redis 8.8. Use `COUNT`",
+    },
+    Omission {
+        names: "EXEC … IFEQ, EXEC … IFNE, EXEC … NX, EXEC … XX, MOVE … REPLACE, SISMEMBER … XX, \
+            ZRANGE … XX, ZRANGEBYLEX … XX, ZRANGEBYSCORE … XX, ZREVRANGE … XX, \
+            ZREVRANGEBYLEX … XX, ZREVRANGEBYSCORE … XX",
+        reason: "only Valkey has these options. Use `WATCH` or a script",
+    },
+    Omission {
         names: "MODULE LOAD, MODULE LOADEX, MODULE UNLOAD",
         reason: "a node cannot load modules. Use the commands of Redis itself",
     },
@@ -54,11 +84,11 @@ pub const OMISSIONS: &[Omission] = &[
         reason: "these serve analytics. Combine `AND`, `OR`, `XOR` and `NOT` in a transaction",
     },
     Omission {
-        names: "OBJECT FREQ, OBJECT IDLETIME, HOTKEYS",
+        names: "OBJECT FREQ, OBJECT IDLETIME, BLESS, HOTKEYS",
         reason: "keys are never evicted, so key accesses are not tracked",
     },
     Omission {
-        names: "BGREWRITEAOF, BGSAVE, SAVE",
+        names: "BACKUP, BGREWRITEAOF, BGSAVE, SAVE",
         reason: "each write is on disk before its reply. For a copy, run `paxosctl backup`",
     },
     Omission {
@@ -84,10 +114,14 @@ pub const OMISSIONS: &[Omission] = &[
         reason: "each node has all keys. To copy the keys of a Redis, run `paxosctl import`",
     },
     Omission {
-        names: "ACL DELUSER, ACL GENPASS, ACL LOAD, ACL SAVE, ACL SETUSER",
+        names: "ACL DELROLE, ACL DELUSER, ACL DIGEST, ACL GENPASS, ACL GETROLE, ACL LOAD, ACL ROLES, \
+            ACL SAVE, ACL SETROLE, ACL SETUSER",
         reason: "users are managed with `paxosctl user`, which also generates their passwords",
     },
-    Omission { names: "CONFIG REWRITE", reason: "change the settings, and run `paxosctl up`" },
+    Omission {
+        names: "CONFIG INFO, CONFIG REWRITE",
+        reason: "change the settings, and run `paxosctl up`",
+    },
     Omission { names: "SHUTDOWN", reason: "to stop nodes, run `paxosctl stop`" },
     Omission {
         names: "ACL LOG, DEBUG, LATENCY DOCTOR, LATENCY GRAPH, MEMORY DOCTOR, MEMORY PURGE, \

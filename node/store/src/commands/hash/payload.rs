@@ -61,7 +61,7 @@ pub(in crate::commands) fn restore(
         Layout::Listpack => {
             input.bytes::<8>()?;
             let listpack = input.string()?;
-            let mut items = Items::of(&listpack).ok_or_else(bad_format)?;
+            let mut items = Items::of(&listpack, db.store.version()).ok_or_else(bad_format)?;
             while let Some(name) = items.string() {
                 let value = items.string().ok_or_else(bad_format)?;
                 let ms = items.integer().ok_or_else(bad_format)?;

@@ -14,10 +14,16 @@ const END: u8 = 0xff;
 const UNKNOWN_COUNT: u16 = u16::MAX;
 const LONG_STRING: u8 = 0xf0;
 const INTEGER_64: u8 = 0xf4;
+const TRAILER_THRESHOLDS: [usize; 4] = [128, 16_383, 2_097_151, 268_435_455];
 
 /// A cursor over the items. Its methods return `None` if the listpack is corrupt.
 #[derive(Clone)]
-pub(in crate::commands) struct Items<'a>(&'a [u8]);
+pub(in crate::commands) struct Items<'a> {
+    rest: &'a [u8],
+    /// Whether an item whose length is one of the [`TRAILER_THRESHOLDS`] may have a trailer that is
+    /// one byte shorter. Some releases of Redis 8.8 and 8.10 write that.
+    allows_short_trailers: bool,
+}
 
 enum Item<'a> {
     String(&'a [u8]),
@@ -27,28 +33,29 @@ enum Item<'a> {
 /// Returns the number of bytes that encode an item's length. The irregular thresholds are part of
 /// the format.
 fn trailer_bytes(length: usize) -> usize {
-    1 + [128, 16_383, 2_097_151, 268_435_455].iter().filter(|limit| length >= **limit).count()
+    1 + TRAILER_THRESHOLDS.iter().filter(|limit| length >= **limit).count()
 }
 
 impl<'a> Items<'a> {
-    pub(in crate::commands) fn of(listpack: &'a [u8]) -> Option<Items<'a>> {
+    pub(in crate::commands) fn of(listpack: &'a [u8], store_version: u32) -> Option<Items<'a>> {
         let mut rest = listpack.strip_suffix(&[END])?;
         let (length, count) = (rest.try_get_u32_le().ok()?, rest.try_get_u16_le().ok()?);
-        let (mut items, mut found) = (Items(rest), 0);
+        let all = Items { rest, allows_short_trailers: store_version >= 5 };
+        let (mut items, mut found) = (all.clone(), 0);
         while !items.is_empty() {
             items.item()?;
             found += 1;
         }
         let has_count = count == UNKNOWN_COUNT || usize::from(count) == found;
-        (has_count && length as usize == listpack.len()).then_some(Items(rest))
+        (has_count && length as usize == listpack.len()).then_some(all)
     }
 
     pub(in crate::commands) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.rest.is_empty()
     }
 
     fn item(&mut self) -> Option<Item<'a>> {
-        let (before, rest) = (self.0.len(), &mut self.0);
+        let (before, rest) = (self.rest.len(), &mut self.rest);
         let item = match rest.try_get_u8().ok()? {
             small @ ..0x80 => Item::Integer(small.into()),
             first @ ..0xc0 => Item::String(rest.split_off(..usize::from(first & 0x3f))?),
@@ -74,7 +81,12 @@ impl<'a> Items<'a> {
             INTEGER_64 => Item::Integer(rest.try_get_i64_le().ok()?),
             _ => return None,
         };
-        rest.split_off(..trailer_bytes(before - rest.len()))?;
+        let length = before - rest.len();
+        // At these lengths, the regular trailer starts with 0.
+        let is_short = self.allows_short_trailers
+            && TRAILER_THRESHOLDS[1..].contains(&length)
+            && rest.first() == Some(&0x7f);
+        rest.split_off(..trailer_bytes(length) - usize::from(is_short))?;
         Some(item)
     }
 

@@ -280,7 +280,7 @@ pub(super) fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     }
     // Remove every library being replaced before inserting any new one, because a function may have
     // moved to another library.
-    let mut input = Reader::open(payload, db.execution)?;
+    let mut input = Reader::open(payload, db.execution, db.store.version())?;
     let (mut names, mut restored) = (BTreeSet::new(), Vec::new());
     while !input.is_at_end() {
         if input.bytes()? != [LIBRARY_OPCODE] {

@@ -246,7 +246,7 @@ impl Builder<'_, '_> {
     }
 
     fn add_node(&mut self, base: Id, listpack: &[u8]) -> Outcome {
-        let items = &mut Items::of(listpack).ok_or_else(bad_format)?;
+        let items = &mut Items::of(listpack, self.db.store.version()).ok_or_else(bad_format)?;
         let (live_count, _deleted_count) = (read_integer(items)?, read_integer(items)?);
         let (shared_count, shared_names) = (read_integer(items)?, items.clone());
         for _ in 0..shared_count {
