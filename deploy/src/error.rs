@@ -52,6 +52,8 @@ pub enum LoginFailure {
     Unreachable,
     /// ssh could not connect to a jump host, so nothing is known about the host.
     JumpHost,
+    /// ssh rejects a configuration file on this machine, so nothing is known about any host.
+    Configuration,
 }
 
 #[derive(Clone, Debug)]

@@ -179,6 +179,9 @@ fn open_hop<'a>(
 }
 
 fn blame_jump_host(mut error: Error, name: &str) -> Error {
+    if error.login == Some(LoginFailure::Configuration) {
+        return error;
+    }
     error.headline = format!("cannot connect to the jump host {name}");
     if let Some(cause) = error.causes.first_mut() {
         *cause = format!("jump host {name}: {cause}").into();
@@ -210,5 +213,19 @@ impl Hop {
             error.causes = vec![format!("the jump host {name} cannot reach it: {reason}").into()];
         }
         error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::login_errors::explain;
+    use super::*;
+
+    #[test]
+    fn jump_host_is_not_blamed_for_a_local_configuration_file() {
+        let jump = Destination::for_login("bastion", &Ssh::new(PathBuf::new()));
+        let hint = |log| blame_jump_host(explain(&jump, log), "bastion").advice().to_string();
+        assert!(hint("Bad owner or permissions on /etc/ssh/ssh_config").contains("chmod go-w"));
+        assert!(hint("connect to host bastion port 22: No route").contains("jump host is up"));
     }
 }

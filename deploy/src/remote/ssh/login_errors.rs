@@ -63,6 +63,8 @@ fn classify(output: &str) -> LoginFailure {
         LoginFailure::UnknownKey
     } else if mentions(&["Permission denied", "Too many authentication"]) {
         LoginFailure::Rejected
+    } else if mentions(&["Bad owner or permissions"]) {
+        LoginFailure::Configuration
     } else if mentions(&["timed out during banner exchange"]) {
         LoginFailure::Slow
     } else {
@@ -94,7 +96,7 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
         LoginFailure::Slow => error.hint(unreachable_hint(destination)).and_hint(
             "if a `ProxyCommand` is slow or waits for your input, raise `ssh.connect_timeout` in the inventory",
         ),
-        LoginFailure::Unreachable if output.contains("Bad owner or permissions") => {
+        LoginFailure::Configuration => {
             error.hint("ssh rejects configuration files that others can write to: run `chmod go-w` on the \
                  file")
         }
@@ -104,7 +106,7 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
 
 /// Returns the ssh log lines that explain the failure.
 fn useful_lines(output: &str) -> String {
-    const NOISE: [&str; 3] = ["@@@", "debug", "Warning: Permanently added"];
+    const NOISE: [&str; 4] = ["@@@", "**", "debug", "Warning: Permanently added"];
     const CHANGED_KEY_LINES: [&str; 4] =
         [CHANGED_KEY, "SHA256:", "Offending", "Host key verification failed"];
     let has_changed = output.contains(CHANGED_KEY);
@@ -119,6 +121,14 @@ fn useful_lines(output: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warning_about_the_key_exchange_does_not_precede_the_cause() {
+        let cause = "ops@10.0.0.1: Permission denied (publickey).";
+        let output =
+            format!("** WARNING: a weak key exchange.\r\n** Upgrade the server.\r\n{cause}");
+        assert_eq!(useful_lines(&output), cause);
+    }
 
     /// These messages are copied from OpenSSH's output.
     #[test]
