@@ -4,7 +4,8 @@
 //! a [`PrivateDir`], its peers use TLS, and its only user has a new password that other `paxosctl`
 //! commands read from that directory. The backup's own users are not loaded.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ pub(super) struct OpenBackup {
 /// Verifies the backup, prints a summary of it, and changes `spec` to serve it. The cluster's files
 /// exist until the result is dropped.
 pub(super) async fn open(file: &Path, spec: &mut Spec, context: &Context) -> Result<OpenBackup> {
+    disable_core_dumps().map_err(internal("disable core dumps"))?;
     let input = Input::open(file, Spool::Memory).await?;
     let releases = release::find(&Binary::File(spec.binary.clone()))?;
     let found = backup_file::check_for_restore(&releases, &input).await?;
@@ -48,9 +50,6 @@ pub(super) async fn open(file: &Path, spec: &mut Spec, context: &Context) -> Res
         .facts;
     context.ui.say(format!("the backup is intact: {}", backup_file::describe(&facts)));
     let bytes = input.bytes;
-    // A core dump of the gateway, or of a node, would write the data to disk.
-    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
-        .map_err(internal("disable core dumps"))?;
     // The copy of the backup exists until each node has written its first snapshot.
     let dir = PrivateDir::create(bytes + u64::from(spec.servers) * (bytes + NODE_BYTES))?;
     spec.dir = dir.path.join(spec.base_port.to_string());
@@ -70,4 +69,18 @@ pub(super) async fn open(file: &Path, spec: &mut Spec, context: &Context) -> Res
     backup_users::replace(&binary, &input.path, &users, out).await?;
     spec.backup = Some(copy);
     Ok(OpenBackup { load_timeout: Duration::from_secs(bytes >> 20), facts, password, _dir: dir })
+}
+
+/// Keeps the data out of core dumps of this process and of the nodes that it starts.
+///
+/// The limit does not apply if the kernel pipes core dumps to a program, as on Ubuntu, so the filter
+/// also excludes all memory. `PR_SET_DUMPABLE` would not be inherited, and would hide the open files
+/// by which other commands find this cluster.
+fn disable_core_dumps() -> io::Result<()> {
+    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    match fs::write("/proc/self/coredump_filter", "0") {
+        // A kernel without core dumps has no such file.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }

@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use super::lines_until;
 use crate::lab_harness::CommandOutput;
 use crate::make_target::free_base_port;
+use ctl::local::ports::listening_process;
 use ctl::local::{ChildProcess, spawn_child};
 use e2e::binaries::paxosctl_binary;
 use e2e::local_cluster::{TIMEOUT, User, request_snapshot, start_with_users};
@@ -65,7 +66,12 @@ fn paxosctl(dir: &Path, line: &str) -> CommandOutput {
 #[tokio::test]
 async fn backup_is_served_only_with_a_password_that_other_accounts_cannot_read() {
     let (home, port) = (home_with_backup().await, free_base_port());
-    let (_run, dir) = serve(home.path(), port);
+    let (run, dir) = serve(home.path(), port);
+    let (_, node) = listening_process(([127, 0, 0, 1], port).into()).unwrap();
+    for pid in [run.0.id(), node] {
+        let filter = fs::read_to_string(format!("/proc/{pid}/coredump_filter")).unwrap();
+        assert_eq!(filter.trim(), "00000000", "a piped core dump would contain the data");
+    }
     for address in [port, port + 3].map(|port| format!("127.0.0.1:{port}")) {
         assert!(ask(&address, &["EXISTS city"]).starts_with("-NOAUTH"));
         assert!(ask(&address, &[&format!("AUTH app {PASSWORD}")]).starts_with("-WRONGPASS"));
