@@ -74,6 +74,7 @@ fn info_and_slowlog_count_what_the_node_has_executed() {
         assert!(info.contains(part), "{part}: {info}");
     }
     assert!(!info.contains("used_memory_rss:0"), "{info}");
+    assert!(info.contains("used_memory_peak_perc:0."), "{info}");
 }
 
 #[test]

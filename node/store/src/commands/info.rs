@@ -134,6 +134,7 @@ fn clients(InfoData { stats, cluster, .. }: &InfoData<'_>) -> String {
 
 fn memory(InfoData { stats, .. }: &InfoData<'_>) -> String {
     let (used_bytes, bytes_max) = (stats.store.memory_bytes as u64, stats.settings.store_bytes_max);
+    let peak_percent = 100.0 * used_bytes as f64 / stats.resident_peak_bytes.max(1) as f64;
     lines(&[
         ("used_memory", &used_bytes),
         ("used_memory_human", &human_size(used_bytes)),
@@ -141,6 +142,7 @@ fn memory(InfoData { stats, .. }: &InfoData<'_>) -> String {
         ("used_memory_rss_human", &human_size(stats.resident_bytes)),
         ("used_memory_peak", &stats.resident_peak_bytes),
         ("used_memory_peak_human", &human_size(stats.resident_peak_bytes)),
+        ("used_memory_peak_perc", &format!("{peak_percent:.2}%")),
         ("used_memory_dataset", &used_bytes),
         ("used_memory_scripts", &stats.scripts.memory_bytes),
         ("number_of_cached_scripts", &stats.scripts.scripts),
