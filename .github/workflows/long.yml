@@ -31,6 +31,7 @@ jobs:
           - cargo xtask nemesis --seconds 600 --broken ReportedValuesAreAdopted
           - cargo xtask compat
           - cargo xtask compat --gateway
+          - cargo xtask compat --gateway heavy/full
           - cargo xtask failover --check
           - cargo xtask migrate
           - cargo xtask upgrade a2328ca6
