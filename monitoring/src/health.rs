@@ -18,6 +18,7 @@ mod backups;
 mod cluster;
 mod findings;
 pub mod membership;
+mod obstacles;
 mod problem;
 mod services;
 mod text;
@@ -34,6 +35,7 @@ use serde::{Deserialize, Serialize};
 use crate::sample::{Failure, Sample, ServiceSample, Via};
 use view::View;
 
+pub use api::status::Obstacle;
 pub use backups::Backups;
 pub use problem::{Problem, Relation, Severity};
 pub use services::{ServiceState, Services};
@@ -235,6 +237,8 @@ pub fn evaluate(observations: &Observations, expectations: &Expectations) -> Clu
     // claiming to belong to another cluster.
     observed.extend(observations.nodes.iter().filter_map(findings::check_modified_binary));
     observed.extend(services.problems(&view));
+    let standalone_gateways = services.standalone_gateways(&view);
+    observed.extend(obstacles::standalone_problems(&standalone_gateways));
     let symptoms = unread::problems(&view, &rows, &services, &[]);
     let worst = observed.iter().chain(&symptoms).map(|problem| problem.severity).min();
     let verdict = verdict(&view, &rows, worst.unwrap_or(Severity::Warning));
@@ -279,7 +283,7 @@ pub fn evaluate(observations: &Observations, expectations: &Expectations) -> Clu
         backup: Backups::from_statuses(&view.statuses),
         history_ms: view.members().filter_map(NodeStatus::history_ms).max(),
         rows,
-        standalone_gateways: services.standalone_gateways(&view),
+        standalone_gateways,
         services,
         problems,
     }

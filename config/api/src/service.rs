@@ -175,6 +175,9 @@ pub struct Status {
     pub revision: String,
     /// Why the service is not working, or `None` if it is healthy.
     pub problem: Option<String>,
+    /// The kind of a gateway's `problem`, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<crate::status::Obstacle>,
     /// The node addresses that the service can reach. For a gateway, the first entry is the node it
     /// uses for new clients.
     pub nodes: Vec<String>,

@@ -8,6 +8,7 @@
 //! enums with an `Other` variant may gain variants.
 
 mod cluster;
+mod obstacle;
 mod readiness;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use self::cluster::{leader, newest_configuration, stale_members};
+pub use self::obstacle::Obstacle;
 pub use self::readiness::{LAG_SLOTS_MAX, too_far_behind};
 use crate::format::{group_digits, millis, read_name, read_sanitized_json};
 
@@ -253,6 +255,9 @@ pub struct StandaloneGateway {
     /// `None` for release 0.4, whose gateways say neither this nor whether they were installed.
     pub release: Option<String>,
     pub count: usize,
+    /// Why they would not serve a new client. Gateways report this since release 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -68,7 +68,7 @@ pub(crate) const STATUS: Allowlist = Allowlist(&[
     (Show, "peers refused", "name older_copy"),
     (Message, "refused events", "why detail"),
     (Show, "events", "kind node"),
-    (Show, "standalone_gateways", "host release"),
+    (Show, "standalone_gateways", "host release obstacle"),
     (Show, "state_hashes", "hash"),
     (Show, "backup.newest backup.failure", "file kind"),
     (Digits, ". ballot peers state_hashes", "*"),

@@ -12,6 +12,7 @@ use api::status::StandaloneGateway;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
+use super::obstacles;
 use super::problem::{Problem, Relation, Severity};
 use super::view::View;
 use crate::sample::{Failure, ServiceSample};
@@ -90,9 +91,13 @@ impl Services {
     }
 
     /// Returns the gateways outside the inventory, as seen by the node that knows the most of them.
+    /// Those that are not ready count first, because they may be connected to only one node.
     pub(super) fn standalone_gateways(&self, view: &View<'_>) -> Vec<StandaloneGateway> {
         let lists = view.members().map(|node| &node.standalone_gateways);
-        let mut gateways = lists.max_by_key(|list| list.len()).cloned().unwrap_or_default();
+        let best = lists.max_by_key(|list| {
+            (list.iter().filter(|gateway| gateway.obstacle.is_some()).count(), list.len())
+        });
+        let mut gateways = best.cloned().unwrap_or_default();
         // The nodes cannot tell whether a gateway of release 0.4 is one of the inventory's.
         let is_upgraded = |status: &Status| {
             status.siblings.is_empty()
@@ -275,7 +280,7 @@ fn gateway_problems(name: &str, status: &Status, view: &View<'_>) -> Vec<Problem
     if let Some(why) = &status.problem {
         let cause = format!("the nodes are serving requests, but {name} is not ready: {why:.200}");
         let problem = Problem::new(Severity::Degrades, cause).related(Relation::NeedsLeader);
-        problems.push(problem.advise(message!(Verb::Check.on(name), " tests its connections")));
+        problems.push(problem.advise(obstacles::advice(name, status.obstacle)));
     }
     let members = view.configuration.members.iter();
     for node in members.filter(|member| status.lossy_nodes.contains(&member.client)) {

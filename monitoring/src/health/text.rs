@@ -62,7 +62,9 @@ impl ClusterStatus {
                 count => format!("can lose only {}", pluralize(count, "more node")),
             });
         }
-        impacts.extend(self.services.gateway_impact());
+        let is_unready = self.standalone_gateways.iter().any(|it| it.obstacle.is_some());
+        let standalone = is_unready.then(|| "a standalone gateway is not ready".to_owned());
+        impacts.extend(self.services.gateway_impact().or(standalone));
         impacts.extend(self.services.monitor_impact().map(str::to_owned));
         if impacts.is_empty() {
             let is_firing = self.services.alerts().and_then(services::firing).is_some();

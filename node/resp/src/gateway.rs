@@ -18,6 +18,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 
 pub use self::census::{GatewayReport, Introduction, MISSING_FIELD, Placement, Roster};
+pub use self::census::{obstacle_in, put_heartbeat};
 use super::command::{Command, put_word};
 
 /// The name of the command that carries a [`Request`] as its only argument.

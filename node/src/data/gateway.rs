@@ -9,7 +9,7 @@ use rules::rule;
 use store::apply::{PUT_BACK_SINCE, SessionAction};
 use store::commands;
 use store::resp::gateway::{
-    Capabilities, ChunkId, Frame, Request, Resumption, Roster, Status, VERSION,
+    Capabilities, ChunkId, Frame, Request, Resumption, Roster, Status, VERSION, obstacle_in,
 };
 use store::resp::{Command, Reply, longer_than};
 
@@ -62,9 +62,11 @@ impl Data {
                 self.reject_gateway(id, &reason);
             }
             Request::Status { with_commands, .. } => {
-                if client.is_new() && !client.connection.is_upstream() {
+                // A gateway's probe does not ask for the commands.
+                if with_commands && client.is_new() && !client.connection.is_upstream() {
                     self.standalone_gateways.note(id, None);
                 }
+                self.standalone_gateways.note_obstacle(id, obstacle_in(command));
                 self.roll_call.note_heartbeat(id, &self.clients.table);
                 let status = self.status(with_commands);
                 self.clients.reply_to_heartbeat(id, status);

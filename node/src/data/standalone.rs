@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::status::StandaloneGateway;
+use api::status::{Obstacle, StandaloneGateway};
 use store::resp::gateway::Introduction;
 
 use super::clients::{ClientId, ClientTable};
@@ -13,15 +13,29 @@ const LISTED_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct StandaloneGateways {
-    /// All gateways, by their heartbeat connection. Those of release 0.4 send no introduction.
-    gateways: BTreeMap<ClientId, Option<Introduction>>,
+    /// All gateways, by their heartbeat connection.
+    gateways: BTreeMap<ClientId, Gateway>,
     has_changed: bool,
+}
+
+#[derive(Default)]
+struct Gateway {
+    /// Gateways of release 0.4 send none.
+    introduction: Option<Introduction>,
+    obstacle: Option<Obstacle>,
 }
 
 impl StandaloneGateways {
     pub(super) fn note(&mut self, id: ClientId, introduction: Option<Introduction>) {
-        self.gateways.insert(id, introduction);
+        self.gateways.entry(id).or_default().introduction = introduction;
         self.has_changed = true;
+    }
+
+    pub(super) fn note_obstacle(&mut self, id: ClientId, code: Option<u8>) {
+        if let Some(gateway) = self.gateways.get_mut(&id) {
+            let obstacle = code.map(Obstacle::from_code);
+            self.has_changed |= std::mem::replace(&mut gateway.obstacle, obstacle) != obstacle;
+        }
     }
 
     pub(super) fn remove(&mut self, id: ClientId) {
@@ -34,18 +48,18 @@ impl StandaloneGateways {
             return None;
         }
         let mut counts = BTreeMap::new();
-        for (id, introduction) in &self.gateways {
+        for (id, Gateway { introduction, obstacle }) in &self.gateways {
             if let Some(client) = table.get(*id)
                 && introduction.is_none_or(|it| !it.is_installed)
             {
                 let release = introduction.map(|it| it.release);
-                *counts.entry((host_of(client), release)).or_insert(0) += 1;
+                *counts.entry((host_of(client), release, *obstacle)).or_insert(0) += 1;
             }
         }
         let mut list = Vec::new();
-        for ((host, release), count) in counts.into_iter().take(LISTED_MAX) {
+        for ((host, release, obstacle), count) in counts.into_iter().take(LISTED_MAX) {
             let release = release.map(|[major, minor, patch]| format!("{major}.{minor}.{patch}"));
-            list.push(StandaloneGateway { host: host.to_owned(), release, count });
+            list.push(StandaloneGateway { host: host.to_owned(), release, count, obstacle });
         }
         Some(list)
     }

@@ -177,16 +177,18 @@ fn service_rows(status: &ClusterStatus) -> Vec<Vec<Cell>> {
 /// Returns one row per machine, or one per release if there are many machines.
 fn standalone_rows(gateways: &[StandaloneGateway], is_wide: bool) -> Vec<Vec<Cell>> {
     let shares_rows = gateways.len() > GATEWAY_ROWS_MAX && !is_wide;
-    let mut counts: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-    for StandaloneGateway { host, release, count } in gateways {
-        let key = (if shares_rows { "-" } else { host }, release.as_deref().unwrap_or("0.4"));
+    let mut counts: BTreeMap<(&str, &str, &str), usize> = BTreeMap::new();
+    for StandaloneGateway { host, release, count, obstacle } in gateways {
+        let state = if obstacle.is_some() { "not ready" } else { "connected" };
+        let key =
+            (if shares_rows { "-" } else { host }, release.as_deref().unwrap_or("0.4"), state);
         let total = counts.entry(key).or_default();
         *total = total.saturating_add(*count);
     }
-    let row = |((host, release), count): ((&str, &str), usize)| {
+    let row = |((host, release, state), count): ((&str, &str, &str), usize)| {
         let name = if count == 1 { "standalone".to_owned() } else { format!("{count} standalone") };
         let mut cells =
-            vec![name.into(), "gateway".into(), format!("{host:.47}").into(), "connected".into()];
+            vec![name.into(), "gateway".into(), format!("{host:.47}").into(), state.into()];
         cells.resize(COLUMNS.len() - 1, "-".into());
         cells.push(short_version(release).into());
         cells.resize(COLUMNS.len() + WIDE_COLUMNS.len(), "-".into());

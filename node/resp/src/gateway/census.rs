@@ -2,6 +2,9 @@
 //! determine whether a command such as `CLIENT LIST` reaches every client of the cluster.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::BufMut;
+
+use super::{Command, NAME, Request, VERSION, decode, encode, put_command};
 
 /// The field of `INFO clients` that names what its counts leave out. It is absent if they cover the
 /// whole cluster.
@@ -48,4 +51,19 @@ pub struct GatewayReport {
     pub is_trusted: bool,
     /// Whether the gateway has stopped sending heartbeats without closing its connection.
     pub is_silent: bool,
+}
+
+/// Writes a [`Request::Status`]. `obstacle` is the code of the reason why the gateway would not serve
+/// a new client. It is a trailing byte, which nodes of release 0.5 ignore.
+pub fn put_heartbeat(out: &mut impl BufMut, with_commands: bool, obstacle: Option<u8>) {
+    let mut body = encode(&Request::Status { version: VERSION, with_commands });
+    body.extend(obstacle);
+    put_command(out, [NAME, &body].into_iter());
+}
+
+/// Returns the `obstacle` of [`put_heartbeat`].
+pub fn obstacle_in(heartbeat: Command<'_>) -> Option<u8> {
+    let mut body = heartbeat.words_after(1).next()?;
+    decode::<Request>(&mut body)?;
+    body.first().copied()
 }

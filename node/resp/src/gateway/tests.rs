@@ -62,3 +62,16 @@ fn greeting_from_another_protocol_is_rejected_immediately() {
         assert_eq!(Frame::take(&mut greeting.as_bytes()), Err(InvalidFrame));
     }
 }
+
+#[test]
+fn heartbeat_with_an_obstacle_is_still_a_status_request() {
+    for obstacle in [None, Some(2)] {
+        let mut bytes = Vec::new();
+        put_heartbeat(&mut bytes, false, obstacle);
+        let mut parser = crate::RequestParser::default();
+        let parsed = parser.parse(&bytes, &crate::RequestLimits::authenticated(1 << 20));
+        let command = parsed.unwrap().unwrap().command;
+        let request = Request::Status { version: VERSION, with_commands: false };
+        assert_eq!((Request::read(command), obstacle_in(command)), (Some(request), obstacle));
+    }
+}

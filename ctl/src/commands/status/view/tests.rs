@@ -180,6 +180,7 @@ fn standalone_gateways_are_listed_with_their_release() {
             host: format!("10.0.1.{number}"),
             release: (number > 1).then(|| "0.5.0".to_owned()),
             count: 1,
+            obstacle: None,
         };
         let lines = lines_in_a_pipe(&evaluate(|it| {
             let node = &mut it.nodes[1].outcome.as_mut().unwrap().status;
@@ -194,4 +195,20 @@ fn standalone_gateways_are_listed_with_their_release() {
     assert_eq!(rows(2, RELEASE), [old, new]);
     assert_eq!(rows(2, "0.4.0+another"), [new], "the old one may be the inventory's");
     assert_eq!(rows(41, RELEASE)[1], "40 standalone gateway - connected - - - 0.5.0");
+}
+
+#[test]
+fn gateways_that_would_not_serve_a_new_client_degrade_the_cluster() {
+    let obstacle = Some(status::Obstacle::UntrustedCertificate);
+    let status = evaluate(|it| {
+        let gateway = |host: &str, obstacle| {
+            let release = Some("0.6.0".to_owned());
+            StandaloneGateway { host: host.to_owned(), release, count: 1, obstacle }
+        };
+        let node = &mut it.nodes[1].outcome.as_mut().unwrap().status;
+        node.standalone_gateways = vec![gateway("10.0.1.2", obstacle), gateway("10.0.1.3", None)];
+        let installed = it.services[0].outcome.as_mut().unwrap();
+        (installed.problem, installed.obstacle) = (obstacle.map(|it| it.cause().into()), obstacle);
+    });
+    insta::assert_snapshot!(screen(&status, &[]));
 }
