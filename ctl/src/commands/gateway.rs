@@ -2,13 +2,13 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use api::shutdown::{Activity, ClientWait, POLL_INTERVAL, WAIT_MAX};
 use config::validate;
 use deploy::artifacts::certificates::Trust;
-use gateway::{Health, Misconfiguration, Options, StartError};
+use gateway::{Health, Misconfiguration, Options, StartError, Update};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{Error, Kind, Result};
@@ -17,6 +17,7 @@ use crate::ui;
 
 const NODE_PORT: u16 = 6379;
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Run a proxy that hides failovers from Redis clients.
 ///
@@ -48,7 +49,8 @@ pub struct Args {
     #[arg(long)]
     tls: bool,
     /// Connect to the nodes over TLS, trusting only the CAs in this PEM file. By default, a cluster
-    /// needs this: `paxosctl up` saves the file next to the inventory, as NAME.ca.pem.
+    /// needs this: `paxosctl up` saves the file next to the inventory, as NAME.ca.pem. The gateway
+    /// reloads the file when it changes.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// How long a client may wait while no node is available, before the gateway closes its
@@ -89,22 +91,22 @@ fn parse_memory_limit(text: &str) -> Result<usize, &'static str> {
 /// Runs the gateway until a signal arrives or it exits on its own.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
-    let tls =
-        if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.gateway_config()) } else { None };
+    let mut trust = if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?) } else { None };
     // With `-vv`, logging is already initialized.
     let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options = Options {
         socket,
         http,
-        tls,
+        tls: trust.clone().map(Trust::gateway_config),
         hold,
         memory_bytes_max: memory,
-        ..Options::new(seeds, listen)
+        ..Options::new(seeds.clone(), listen)
     };
     let mut shutdown = std::pin::pin!(shutdown_signal());
     let mut wait: Option<ClientWait> = None;
     let running = gateway::start(options).map_err(explain_start_error)?;
     let mut memory_timer = tokio::time::interval(TRIM_INTERVAL);
+    let mut reload_timer = tokio::time::interval(RELOAD_INTERVAL);
     while !running.has_exited() {
         tokio::select! {
             () = context.interrupt.requested() => break,
@@ -114,6 +116,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 wait = Some(ClientWait::new(Instant::now()));
             }
             _ = memory_timer.tick() => return_free_memory(),
+            _ = reload_timer.tick() => {
+                if let Some(new) = ca.as_deref().and_then(|path| changed_trust(path, trust.as_ref())) {
+                    trust = Some(new.clone());
+                    running.update(Update { seeds: seeds.clone(), tls: Some(new.gateway_config()) });
+                }
+            }
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         if let Some(wait) = &mut wait {
@@ -124,6 +132,17 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     }
     running.stop().map_err(explain_misconfiguration)
+}
+
+/// Returns the CAs in the file at `path` if they differ from `current`. Ignores a file that is
+/// missing or has no certificate, as while it is being replaced, and a pipe, which has been read.
+fn changed_trust(path: &Path, current: Option<&Trust>) -> Option<Trust> {
+    let new = path.is_file().then(|| Trust::of(Some(path)).ok())??;
+    if current == Some(&new) {
+        return None;
+    }
+    tracing::info!("reloaded the CA certificates from {}", path.display());
+    Some(new)
 }
 
 /// Installs the signal handlers, and returns a future that completes on SIGTERM or SIGHUP.

@@ -15,7 +15,7 @@ table! {
     RECENT_CRASHES = gauge("paxos_gateway_recent_crashes",
         "Number of processes that started in the last 5 minutes and crashed. Only an installed gateway counts them.");
     SERVING_NODES = gauge("paxos_gateway_serving_nodes",
-        "Number of node addresses that respond to the gateway and can serve requests.");
+        "Number of node addresses that respond to the gateway, accept its new connections and can serve requests.");
     CLIENTS = gauge("paxos_gateway_clients", "Connected clients.");
     REROUTING_CLIENTS = gauge("paxos_gateway_moving_clients", "Clients waiting to be rerouted to another node.");
     MEMORY = gauge("paxos_gateway_memory_bytes", "Memory used for client commands and replies.");

@@ -11,6 +11,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
 use crate::listener::Stream;
+use crate::misconfiguration::NodeFull;
 
 /// Maximum size of a single read or write, so that a busy socket does not starve the others.
 const READ_BYTES_MAX: usize = 64 << 10;
@@ -126,6 +127,9 @@ impl Connection {
         }
         let mut received = &buffers.received[..count];
         let Some(tls) = &mut self.tls else { return Ok(Some(received)) };
+        if tls.is_handshaking() && received.strip_prefix(b"-").is_some_and(NodeFull::is_in) {
+            return Err(io::Error::other(NodeFull));
+        }
         buffers.decrypted.clear();
         while !received.is_empty() && tls.read_tls(&mut received)? > 0 {
             tls.process_new_packets().map_err(io::Error::other)?;

@@ -288,7 +288,7 @@ impl EventLoop {
         self.process_outputs();
         self.resolver
             .retain(|address| self.gateway.conditions().any(|(known, _)| known == address));
-        self.report.tick(&self.gateway);
+        self.report.tick(&mut self.gateway, self.client_count >= self.client_count_max);
         // Retry accepting, because there will be no new event for the connections that
         // `accept_some` left in the backlog.
         self.has_new_clients = true;
@@ -375,7 +375,10 @@ impl EventLoop {
 
     fn try_connect(&mut self, socket: Socket, address: &str) -> io::Result<()> {
         let previous = self.resolver.current_address(address);
-        let chosen = if self.gateway.is_heartbeat(socket) {
+        let chosen = if self.gateway.is_probe(socket) {
+            let is_failing = self.gateway.probe_failures().any(|(failing, _)| failing == address);
+            self.resolver.choose_for_probe(address, is_failing)?
+        } else if self.gateway.is_heartbeat(socket) {
             self.resolver.choose(address)?
         } else {
             previous

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use gateway_core::{Gateway, Reason};
 use monitoring::exposition::Exposition;
+use monitoring::health::Obstacle;
 use monitoring::metrics::gateway as table;
 
 /// The `reason` label value for a client that was rejected because of the open file limit.
@@ -22,8 +23,9 @@ pub(crate) struct Metrics {
 #[derive(Clone)]
 pub struct Health {
     published_at: Instant,
-    /// `Err` holds the reason why the gateway cannot serve.
+    /// `Err` holds the reason why the gateway would not serve a new client.
     pub readiness: Result<(), &'static str>,
+    pub obstacle: Option<Obstacle>,
     pub client_count: usize,
     /// Number of connections accepted since startup.
     pub accepted_count: u64,
@@ -59,6 +61,7 @@ impl Metrics {
         let health = Health {
             published_at: Instant::now(),
             readiness: Err("the gateway is starting"),
+            obstacle: None,
             client_count: 0,
             accepted_count: 0,
             client_sample: Vec::new(),
@@ -72,6 +75,7 @@ impl Metrics {
         &self,
         gateway: &Gateway,
         readiness: Result<(), &'static str>,
+        obstacle: Option<Obstacle>,
         accepted_count: u64,
     ) {
         let stats = gateway.stats();
@@ -97,6 +101,7 @@ impl Metrics {
         let health = Health {
             published_at: Instant::now(),
             readiness,
+            obstacle,
             client_count: stats.client_count,
             accepted_count,
             client_sample: sample.collect(),

@@ -6,11 +6,14 @@ use std::io;
 use std::sync::Arc;
 
 use gateway_core::{Condition, Event, Gateway};
+use monitoring::health::Obstacle;
 use monitoring::logging::LogLimiter;
 use tracing::{error, info, warn};
 
 use crate::metrics::{Metrics, TOO_MANY};
-use crate::misconfiguration::{Misconfiguration, hint_for_condition, hint_for_error};
+use crate::misconfiguration::{
+    Misconfiguration, NodeFull, hint_for_condition, hint_for_error, obstacle_for_error,
+};
 
 /// Client events are aggregated for this long, so that a thousand reroutes produce a single log
 /// line.
@@ -50,6 +53,10 @@ struct Node {
     /// The hint for the user, if the last heartbeat connection failed because of a
     /// misconfiguration.
     hint: Option<&'static str>,
+    /// The text and the kind of the last error on a heartbeat connection or a probe.
+    error: Option<(String, Obstacle)>,
+    /// The probe failure that was logged, until a probe succeeds.
+    logged_probe_failure: Option<Condition>,
 }
 
 #[derive(Default)]
@@ -191,7 +198,9 @@ impl Report {
         error: &io::Error,
     ) {
         if is_heartbeat {
-            self.nodes.entry(address.to_owned()).or_default().hint = hint_for_error(error);
+            let node = self.nodes.entry(address.to_owned()).or_default();
+            node.hint = hint_for_error(error);
+            node.error = Some((certificate::explain_io(error), obstacle_for_error(error)));
         } else {
             let text = format!("{address}: {}", certificate::explain_io(error));
             self.summary.get_or_insert_default().last_upstream_error = Some(text);
@@ -225,16 +234,22 @@ impl Report {
         self.metrics.observe_durations(durations_us);
     }
 
-    pub(crate) fn tick(&mut self, gateway: &Gateway) {
+    /// `is_full` is whether the gateway is at its client limit.
+    pub(crate) fn tick(&mut self, gateway: &mut Gateway, is_full: bool) {
         self.nodes.retain(|address, _| gateway.conditions().any(|(known, _)| known == address));
+        let obstacle = if is_full { Some(Obstacle::GatewayFull) } else { self.obstacle(gateway) };
+        gateway.set_obstacle(obstacle.map(|obstacle| obstacle as u8));
         let readiness = match self.phase {
             Phase::Starting => Err("the gateway is starting"),
             Phase::Stopping => Err("the gateway is stopping"),
-            Phase::Running if gateway.is_ready() => Ok(()),
-            Phase::Running => Err("no node can serve; see the gateway's log for the reason"),
+            Phase::Running if !gateway.is_ready() => {
+                Err("no node can serve; see the gateway's log for the reason")
+            }
+            Phase::Running => obstacle.map_or(Ok(()), |obstacle| Err(obstacle.cause())),
         };
-        self.metrics.publish(gateway, readiness, self.accepted_count);
+        self.metrics.publish(gateway, readiness, obstacle, self.accepted_count);
         if self.phase == Phase::Running {
+            self.log_probes(gateway);
             self.log_readiness(gateway);
         }
         if let Some(summary) = &mut self.summary {
@@ -242,6 +257,50 @@ impl Report {
             if summary.age_ticks >= SUMMARY_TICKS {
                 self.log_summary();
             }
+        }
+    }
+
+    /// Returns why no node would serve a new client, unless it may be just an election.
+    fn obstacle(&self, gateway: &Gateway) -> Option<Obstacle> {
+        let failures = match gateway.is_ready() {
+            true if gateway.serving_nodes().is_empty() => Vec::from_iter(gateway.probe_failures()),
+            false if self.unready_ticks >= ELECTION_TICKS => Vec::from_iter(gateway.conditions()),
+            _ => return None,
+        };
+        // Any other obstacle says more than `NoConnection`.
+        let kinds = failures.into_iter().map(|(address, it)| self.kind_of(address, it));
+        kinds.max_by_key(|kind| *kind != Obstacle::NoConnection)
+    }
+
+    fn kind_of(&self, address: &str, failure: &Condition) -> Obstacle {
+        let error = self.nodes.get(address).and_then(|node| node.error.as_ref());
+        match (failure, error) {
+            (Condition::Unreachable(why), Some((text, obstacle))) if why == text => *obstacle,
+            (Condition::Rejects(why), _) if NodeFull::is_in(why.as_bytes()) => Obstacle::NodesFull,
+            (Condition::Rejects(_) | Condition::OtherCluster { .. }, _) => Obstacle::Other,
+            _ => Obstacle::NoConnection,
+        }
+    }
+
+    fn log_probes(&mut self, gateway: &Gateway) {
+        for (address, _) in gateway.conditions().filter(|(_, condition)| condition.serves()) {
+            let failure = gateway.probe_failures().find(|(failing, _)| *failing == address);
+            let failure = failure.map(|(_, condition)| condition);
+            let hint = failure.and_then(|failure| self.hint(address, failure));
+            let Some(node) = self.nodes.get_mut(address) else { continue };
+            if node.logged_probe_failure.as_ref() == failure {
+                continue;
+            }
+            node.logged_probe_failure = failure.cloned();
+            self.limiter.log(format!("{address} probe {}", failure.is_some()), |more| {
+                match failure {
+                    Some(failure) => warn!(
+                        "existing connections to {address} work, but for new ones it {failure}; {}{more}",
+                        hint.unwrap_or("retrying")
+                    ),
+                    None => info!("new connections to {address} work again{more}"),
+                }
+            });
         }
     }
 

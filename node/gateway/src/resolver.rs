@@ -56,6 +56,24 @@ impl Resolver {
         }
     }
 
+    /// Returns the IP address that a new client would use. If that accepts no new connections and
+    /// the name no longer resolves to it, picks another one.
+    pub(crate) fn choose_for_probe(
+        &mut self,
+        address: &str,
+        is_failing: bool,
+    ) -> io::Result<Option<SocketAddr>> {
+        let Some(name) = self.names.get_mut(address) else { return Ok(None) };
+        if is_failing && name.looked_up_at.is_some() {
+            let route = self.routes.as_ref().and_then(|routes| routes.get(address));
+            name.refresh(route.map_or(address, |route| route));
+            if name.current_address.is_some_and(|current| !name.found.contains(&current)) {
+                return self.choose(address);
+            }
+        }
+        Ok(name.current_address)
+    }
+
     pub(crate) fn current_address(&self, address: &str) -> Option<SocketAddr> {
         self.names.get(address)?.current_address
     }
@@ -100,6 +118,20 @@ mod tests {
         assert_eq!(names.choose("10.0.0.1:1").unwrap(), "127.0.0.1:1".parse().ok());
         assert!(names.choose("10.0.0.2:1").is_err());
         assert_eq!(names.current_address("10.0.0.2:1"), None);
+    }
+
+    #[test]
+    fn probe_leaves_an_address_only_if_it_fails_and_the_name_has_moved() {
+        let [old, new] = ["127.0.0.1:1", "127.0.0.2:1"].map(|it| it.parse().unwrap());
+        for (found, is_failing, expected) in
+            [(vec![new], false, old), (vec![old, new], true, old), (vec![new], true, new)]
+        {
+            let looked_up_at = Some(Instant::now());
+            let name = Name { found, current_address: Some(old), looked_up_at, ..Name::default() };
+            let mut names = Resolver { names: [("db".to_owned(), name)].into(), routes: None };
+            assert_eq!(names.choose_for_probe("db", is_failing).unwrap(), Some(expected));
+            assert_eq!(names.current_address("db"), Some(expected));
+        }
     }
 
     #[test]

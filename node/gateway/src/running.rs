@@ -106,7 +106,7 @@ impl Running {
         self.address
     }
 
-    /// Whether at least one node can serve requests.
+    /// Whether a new client would be served.
     pub fn is_ready(&self) -> bool {
         !self.has_exited() && self.metrics.health().readiness.is_ok()
     }

@@ -262,6 +262,7 @@ impl Service for GatewayService {
             if health.has_stalled() { Some("it has stalled") } else { health.readiness.err() };
         (!self.running.has_exited()).then(|| Status {
             problem: problem.map(str::to_owned),
+            obstacle: health.obstacle,
             nodes: health.nodes,
             lossy_nodes: health.lossy_nodes,
             client_count: health.client_count,

@@ -6,6 +6,7 @@ mod introspection;
 mod misconfiguration;
 mod outages;
 pub(crate) mod process;
+mod readiness;
 mod reuse;
 mod scenarios;
 mod shutdown;
@@ -205,9 +206,11 @@ async fn clients_beyond_the_open_file_limit_are_rejected_and_the_others_are_serv
         rejected.expect("-ERR max number of clients reached");
         rejected.expect_eof();
     }
+    readiness::until_not_ready(&gateway, &cluster, "its open file limit").await;
     drop(clients);
     gateway.until_metric("commands_total", |count| count == 100.0).await;
     gateway.until_metric("clients", |count| count == 0.0).await;
+    readiness::until_ready(&gateway, &cluster).await;
     gateway.connect().call("INCR n", ":101");
     gateway.terminate();
     gateway.wait_for_log("allows only 100 clients");

@@ -15,7 +15,14 @@ use rustls::{CertificateError, ClientConfig, RootCertStore};
 use crate::error::{Error, Result};
 
 /// The CAs that a client trusts.
+#[derive(Clone)]
 pub struct Trust(pub(super) RootCertStore);
+
+impl PartialEq for Trust {
+    fn eq(&self, other: &Trust) -> bool {
+        self.0.roots == other.0.roots
+    }
+}
 
 impl Trust {
     /// Trusts the certificates in the file `ca`, or the system's CAs if it is `None`.

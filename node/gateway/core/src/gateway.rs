@@ -132,9 +132,25 @@ impl Gateway {
         self.shared.sockets.descriptors_max = Some(count);
     }
 
-    /// Sets what the gateway tells the nodes about itself, for `paxosctl status`.
+    /// Sets what the gateway tells the nodes about itself, for `paxosctl status`. From then on, it
+    /// also probes the nodes (`nodes/probe.rs`).
     pub fn introduce_as(&mut self, introduction: Introduction) {
         self.shared.nodes.introduce_as(introduction);
+    }
+
+    /// Sets the code with which heartbeats tell the nodes why a new client would not be served.
+    pub fn set_obstacle(&mut self, code: Option<u8>) {
+        self.shared.nodes.set_obstacle(code);
+    }
+
+    /// Whether this heartbeat socket only tests that its node accepts a new connection.
+    pub fn is_probe(&self, socket: Socket) -> bool {
+        self.shared.nodes.is_probe(socket)
+    }
+
+    /// Returns the serving nodes that accept no new connections, and how the last attempt failed.
+    pub fn probe_failures(&self) -> impl Iterator<Item = (&str, &Condition)> {
+        self.shared.nodes.probe_failures()
     }
 
     /// Replaces [`Settings::seeds`]. This does not reroute any client.
@@ -166,8 +182,8 @@ impl Gateway {
         socket
     }
 
-    /// Whether this is a heartbeat socket. There is one per address, and it is opened before any
-    /// upstream connection to that address.
+    /// Whether this is a heartbeat socket. Apart from probes, there is one per address, and it is
+    /// opened before any upstream connection to that address.
     pub fn is_heartbeat(&self, socket: Socket) -> bool {
         matches!(self.shared.sockets.role(socket), Some(Role::Heartbeat))
     }
@@ -380,7 +396,7 @@ impl Gateway {
         self.shared.nodes.conditions()
     }
 
-    /// Returns the addresses of the serving nodes. New clients go to the first one.
+    /// Returns the addresses of the nodes that would serve a new client. It goes to the first one.
     pub fn serving_nodes(&self) -> Vec<String> {
         self.shared.nodes.serving_addresses()
     }

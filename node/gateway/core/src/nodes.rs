@@ -6,18 +6,20 @@
 
 mod census;
 mod majority;
+mod probe;
 
 use std::collections::BTreeMap;
 
 use resp::Command;
 use resp::gateway::{
     Capabilities, FURTHER_BYTES_MAX, Frame, Introduction, InvalidFrame, Placement, Request, Status,
-    UpstreamKind, VERSION,
+    UpstreamKind, VERSION, put_heartbeat,
 };
 use rustc_hash::FxHashSet;
 
 use self::census::Exchange;
 pub(crate) use self::census::{Census, Gap, Scope};
+use self::probe::Probe;
 use crate::events::{Condition, Event};
 use crate::losses::Losses;
 use crate::sockets::{Role, Socket, Sockets};
@@ -68,6 +70,8 @@ struct Node {
     capabilities: Capabilities,
     condition: Condition,
     socket: Option<Socket>,
+    /// Whether `socket` has had no reply yet. The first one counts as a successful probe.
+    is_socket_new: bool,
     reconnect_at_tick: u64,
     /// When the outstanding heartbeat was sent.
     heartbeat_sent_at_tick: Option<u64>,
@@ -76,6 +80,7 @@ struct Node {
     lost_ticks: u64,
     losses: Losses,
     exchange: Exchange,
+    probe: Probe,
 }
 
 #[derive(Debug)]
@@ -99,6 +104,8 @@ pub(crate) struct Nodes {
     placement: Placement,
     had_client_at_tick: u64,
     introduction: Option<Introduction>,
+    /// See [`Gateway::set_obstacle`](crate::Gateway::set_obstacle).
+    obstacle: Option<u8>,
 }
 
 impl Nodes {
@@ -119,6 +126,7 @@ impl Nodes {
             placement: Placement::default(),
             had_client_at_tick: 0,
             introduction: None,
+            obstacle: None,
         };
         for address in seeds {
             nodes.add(address, true);
@@ -146,11 +154,13 @@ impl Nodes {
             capabilities: Capabilities::default(),
             condition: Condition::Unknown,
             socket: None,
+            is_socket_new: false,
             reconnect_at_tick: 0,
             heartbeat_sent_at_tick: None,
             lost_ticks: 0,
             losses: Losses::default(),
             exchange: Exchange::default(),
+            probe: Probe::default(),
         };
         self.last_key += 1;
         self.by_key.insert(NodeKey(self.last_key), node);
@@ -164,12 +174,13 @@ impl Nodes {
             && !self.tick.is_multiple_of(IDLE_HEARTBEAT_TICKS);
         for node in self.by_key.values_mut() {
             if !(may_skip && node.is_known_to_serve()) {
-                node.heartbeat(self.tick, sockets);
+                node.heartbeat(self.tick, self.obstacle, sockets);
             }
             node.losses.forget_old(self.tick);
         }
         self.evaluate_paths(sockets);
         self.watch_majority();
+        self.run_probes(sockets);
         if self.any_serves() {
             self.served_at_tick = self.tick;
             for node in self.by_key.values_mut() {
@@ -193,7 +204,7 @@ impl Nodes {
     pub(crate) fn wake(&mut self, sockets: &mut Sockets) {
         if self.is_idle() {
             for node in self.by_key.values_mut().filter(|node| node.is_known_to_serve()) {
-                node.heartbeat(self.tick, sockets);
+                node.heartbeat(self.tick, self.obstacle, sockets);
             }
         }
         self.note_client();
@@ -233,6 +244,9 @@ impl Nodes {
             if let Some(socket) = node.socket.filter(|_| !is_kept) {
                 sockets.close(socket);
             }
+            if !is_kept {
+                node.probe.close(0, sockets);
+            }
             is_kept
         });
         // Do not add a second address for a member that already responds at a known one. The
@@ -257,13 +271,16 @@ impl Nodes {
     }
 
     fn on_status(&mut self, socket: Socket, mut status: Status, sockets: &mut Sockets) {
-        let found = self.by_key.iter_mut().find(|(_, node)| node.socket == Some(socket));
-        let Some((key, node)) = found else { return };
         if self.cluster.as_ref().is_some_and(|ours| ours.cluster_uuid != status.cluster_uuid) {
             let condition = Condition::OtherCluster { name: status.cluster_name };
             return self.disconnect(socket, condition, sockets);
         }
+        let found = self.by_key.iter_mut().find(|(_, node)| node.socket == Some(socket));
+        let Some((key, node)) = found else { return self.end_probe(socket, Ok(()), sockets) };
         node.heartbeat_sent_at_tick = None;
+        if std::mem::take(&mut node.is_socket_new) {
+            node.probe.succeed(self.tick, sockets);
+        }
         node.id = Some(status.node);
         node.capabilities = status.capabilities;
         // Only the first reply on a connection has the command names.
@@ -328,6 +345,7 @@ impl Nodes {
 
     pub(crate) fn disconnect(&mut self, socket: Socket, why: Condition, sockets: &mut Sockets) {
         sockets.close(socket);
+        self.end_probe(socket, Err(&why), sockets);
         if let Some(node) = self.by_key.values_mut().find(|node| node.socket == Some(socket)) {
             node.socket = None;
             node.reconnect_at_tick =
@@ -396,20 +414,21 @@ impl Nodes {
         self.by_key.iter().filter(|(_, node)| node.condition.serves()).map(|(key, _)| *key)
     }
 
-    /// Sort key for nodes: those whose network path is losing packets come last, and otherwise the
-    /// leader comes first.
-    fn rank(&self, key: NodeKey) -> (bool, bool) {
-        (self.is_lossy(key), Some(key) != self.leader)
+    /// Sort key for nodes: those that accept no new connections come last, after those whose network
+    /// path is losing packets. Otherwise the leader comes first.
+    fn rank(&self, key: NodeKey) -> (bool, bool, bool) {
+        (self.fails_probes(key), self.is_lossy(key), Some(key) != self.leader)
     }
 
     /// Returns the node to which clients are rerouted between commands: the leader, unless its
-    /// network path is losing packets. Returns `None` if there is no leader, in which case clients
-    /// stay on their current nodes.
+    /// network path is losing packets. Returns `None` if there is no leader, or if the node accepts no
+    /// new connections. Clients then stay on their current nodes.
     pub(crate) fn preferred(&self) -> Option<NodeKey> {
-        match self.leader? {
+        let best = match self.leader? {
             leader if self.is_lossy(leader) => self.serving().min_by_key(|key| self.rank(*key)),
             leader => Some(leader),
-        }
+        };
+        best.filter(|key| !self.fails_probes(*key))
     }
 
     pub(crate) fn is_lossy(&self, key: NodeKey) -> bool {
@@ -417,7 +436,7 @@ impl Nodes {
     }
 
     pub(crate) fn serving_addresses(&self) -> Vec<String> {
-        let mut keys = Vec::from_iter(self.serving());
+        let mut keys = Vec::from_iter(self.serving().filter(|key| !self.fails_probes(*key)));
         keys.sort_by_key(|key| self.rank(*key));
         keys.iter().map(|key| self.by_key[key].address.clone()).collect()
     }
@@ -537,7 +556,7 @@ impl Node {
     }
 
     /// Sends the next heartbeat, or marks the node as unresponsive if the previous one is overdue.
-    fn heartbeat(&mut self, tick: u64, sockets: &mut Sockets) {
+    fn heartbeat(&mut self, tick: u64, obstacle: Option<u8>, sockets: &mut Sockets) {
         if let (Some(socket), Some(heartbeat_sent_at_tick)) =
             (self.socket, self.heartbeat_sent_at_tick)
         {
@@ -553,9 +572,9 @@ impl Node {
         if tick < self.reconnect_at_tick {
             return;
         }
-        let request = Request::Status { version: VERSION, with_commands: self.socket.is_none() };
         let socket = self.socket.unwrap_or_else(|| sockets.connect(Role::Heartbeat, &self.address));
-        sockets.write(socket, |out| request.put(out));
+        self.is_socket_new = self.socket.is_none();
+        sockets.write(socket, |out| put_heartbeat(out, self.is_socket_new, obstacle));
         self.socket = Some(socket);
         self.heartbeat_sent_at_tick = Some(tick);
     }

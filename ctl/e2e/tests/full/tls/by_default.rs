@@ -229,6 +229,11 @@ mod long_runs {
         assert_served("n1");
         assert_eq!(read_ca(), first_ca);
 
+        let copy = ca_file(&system).with_extension("copy");
+        fs::write(&copy, &first_ca).unwrap();
+        let n1 = system.site().address("n1");
+        let standalone = Gateway::start(&format!("{n1} --ca {}", copy.display()));
+        standalone.wait_for_log("ready: serving");
         system.ctl("up --new-ca --yes").expect(0).prints("the cluster has a new CA");
         assert!(read_ca().contains(&first_ca) && read_ca() != first_ca);
         assert_served("n1");
@@ -236,6 +241,9 @@ mod long_runs {
         system.with_queue(["n5", "n5"], || {
             // The gateway is not selected, but it trusts the new CA already.
             system.ctl("up -n n1,n2 --yes --allow lockout").expect(0);
+            standalone.wait_for_log("but for new ones it is not reachable: the certificate");
+            fs::copy(ca_file(&system), &copy).unwrap();
+            standalone.wait_for_log("work again");
             system.ctl("restart -n n1,n2 --yes").expect(0);
             system.ctl("stop -n n4 --yes").expect(0);
             system.connect("n5");

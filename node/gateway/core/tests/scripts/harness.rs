@@ -16,6 +16,8 @@ pub(crate) struct Harness {
     /// The status that the simulated node at each address replies with. Any other address does not
     /// respond.
     pub(crate) nodes: BTreeMap<String, Status>,
+    /// The addresses at which only the connections that are already open work.
+    pub(crate) firewalled: BTreeSet<String>,
     now_us: u64,
     heartbeats: BTreeMap<Socket, String>,
     upstreams: BTreeMap<Socket, String>,
@@ -58,6 +60,7 @@ impl Harness {
         let mut harness = Harness {
             gateway,
             nodes,
+            firewalled: BTreeSet::new(),
             now_us: 0,
             heartbeats,
             upstreams,
@@ -120,6 +123,7 @@ impl Harness {
         self.gateway.flush();
         while let Some(output) = self.gateway.next_output() {
             match output {
+                Output::Connect { address, .. } if self.firewalled.contains(&address) => {}
                 Output::Connect { socket, address } => {
                     let is_upstream = show(self.gateway.unsent(socket)).starts_with("link");
                     let sockets =

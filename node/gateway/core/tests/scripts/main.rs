@@ -8,5 +8,6 @@ mod idle;
 mod limits;
 mod members;
 mod paths;
+mod probes;
 mod reroutes;
 mod sharing;

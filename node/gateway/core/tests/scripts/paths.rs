@@ -6,7 +6,7 @@ use resp::gateway::Frame::{End, Executed, Reply};
 use crate::harness::{Harness, OK};
 
 /// Returns the node that receives this client's next read.
-fn node_of(harness: &mut Harness, client: Socket) -> String {
+pub(crate) fn node_of(harness: &mut Harness, client: Socket) -> String {
     harness.send(client, "GET k");
     let (upstream, address) = harness.upstream();
     // An idle client has reconnected in the meantime.
