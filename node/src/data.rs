@@ -46,6 +46,7 @@ mod pubsub;
 mod reads;
 mod reply_cache;
 mod requests;
+mod retry_seeds;
 mod roll_call;
 mod route;
 mod speculation;
@@ -76,6 +77,7 @@ use self::pubsub::PubSub;
 pub use self::pubsub::PubSubCounts;
 use self::reads::{PendingReads, ReadPath, Wait};
 use self::reply_cache::ReplyCache;
+use self::retry_seeds::RetrySeeds;
 use self::roll_call::RollCall;
 use self::standalone::StandaloneGateways;
 pub use self::tasks::{BackgroundTask, FinishedTask};
@@ -181,6 +183,7 @@ pub struct Data {
     listener_grace_until_us: u64,
     behaviour: Behaviour,
     random: SmallRng,
+    retry_seeds: RetrySeeds,
     /// Reusable buffer for the store's replies, so that short replies need no allocation.
     reply: ReplyWriter,
     /// Like `reply`, for the reads that the router executes only to estimate their cost.
@@ -222,6 +225,7 @@ impl Data {
             listener_grace_until_us: 0,
             behaviour,
             random: SmallRng::seed_from_u64(seed),
+            retry_seeds: RetrySeeds::default(),
             reply: ReplyWriter::default(),
             estimate_reply: RefCell::default(),
         };

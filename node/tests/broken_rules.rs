@@ -13,10 +13,10 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, abandoned_pops, blocks, chunks, cold_start, delivery, dry_runs, early_pops, forwarding,
-    full_disks, long_requests, lossy_paths, multicasts, neighbors, order, outages, reroutes,
-    resuming, sessions, settings, shared_blocks, speculation, stalls, throttling, time, tracking,
-    upstreams, users, waiting,
+    self, abandoned_pops, blocks, chance, chunks, cold_start, delivery, dry_runs, early_pops,
+    forwarding, full_disks, long_requests, lossy_paths, multicasts, neighbors, order, outages,
+    reroutes, resuming, sessions, settings, shared_blocks, short_cuts, speculation, stalls,
+    throttling, time, tracking, upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -113,6 +113,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     SecondPostponementIsRejected:
         dry_runs::write_that_becomes_endless_after_its_dry_run_gets_a_busy_error,
     PostponedWriteKeepsItsSeed: long_requests::long_random_branch_of_a_script_keeps_its_probability,
+    ResentCommandKeepsItsSeed: chance::long_branch_keeps_its_probability_if_a_gateway_resends_it,
+    LongReadKeepsItsSeed: chance::long_branch_of_a_read_keeps_its_probability,
     UpstreamWritesOnlyInChunks:
         chunks::write_outside_a_chunk_closes_the_upstream_after_the_earlier_replies,
     ChunkCarriesPrecomputedReplies: chunks::transaction_has_all_its_replies_at_every_node,
@@ -127,10 +129,22 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         delivery::woken_reader_keeps_waiting_while_the_leader_is_not_responding,
     KeysAreCheckedAfterSnapshot: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
     EarlyPopLeavesOtherNodesTheirTurn: early_pops::client_of_another_node_gets_its_turn,
-    EarlyPopFollowsOnlyPushes: early_pops::client_stays_blocked_if_the_key_gets_another_type,
-    EarlyPopNeedsList: early_pops::client_stays_blocked_if_the_key_gets_another_type,
+    PushStartsEarlyPops: early_pops::pops_share_the_log_entry_of_their_push,
+    FailedEmptyPopBlocksAgain:
+        early_pops::client_stays_blocked_if_an_earlier_batch_makes_the_push_fail,
+    FailedEmptyPopBlocksAgain: short_cuts::early_pops_change_nothing_that_clients_see,
+    EarlyPopCanSleepAgain: early_pops::client_stays_blocked_if_an_earlier_batch_makes_the_push_fail,
+    EarlyPopOvertakesNoWaiter: early_pops::oldest_client_gets_the_push_that_follows_a_failed_one,
+    OldestWaiterPopsFirst: early_pops::client_with_two_keys_leaves_an_older_client_its_element,
+    EarlyPopCountsAsBlocked:
+        early_pops::client_is_listed_as_blocked_and_can_be_unblocked_during_a_failing_push,
+    UnblockWaitsForEarlyPop:
+        early_pops::client_is_listed_as_blocked_and_can_be_unblocked_during_a_failing_push,
     LongReadEndsSharedUpstream: neighbors::long_read_does_not_delay_the_neighbor,
     SpeculationEndsAtFirstEffect: speculation::write_with_an_effect_enters_the_log,
+    IdleChunksStartSpeculation: speculation::polling_does_not_enter_the_log,
+    SpeculationEndsAtChance: chance::rare_write_of_a_polling_script_keeps_its_probability,
+    OtherNodesCountOnlyEffects: short_cuts::speculation_changes_nothing_that_clients_see,
     NewPopYieldsToOlderWaiters: waiting::pop_after_its_own_push_does_not_overtake_a_waiting_client,
     RemainingElementWakesNextWaiter:
         waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,
@@ -220,6 +234,10 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     PutBackIgnoresLimitAndPermissions:
         abandoned_pops::pop_is_put_back_without_permission_to_push_and_while_memory_and_disks_are_full,
     EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
+    FailedEmptyPopKeepsItsNumber:
+        early_pops::client_stays_blocked_if_an_earlier_batch_makes_the_push_fail,
+    PopWaitsForOlderChunk:
+        early_pops::oldest_client_of_a_gateway_gets_the_push_that_follows_a_failed_one,
     ChunkFollowsItsSelect: blocks::select_applies_to_the_rest_of_its_chunk_and_to_its_upstream,
     ChunkEndsBeforeEmptyPop: shared_blocks::shared_pop_waits_if_its_neighbor_takes_the_element,
     ChunkEndsBeforeWatchedTransaction: blocks::watch_aborts_only_the_next_transaction_of_a_pipeline,
@@ -301,6 +319,7 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     ChunkIsKeptUntilAllRepliesArrive:
         shared_blocks::shared_pipelines_are_executed_once_wherever_their_upstream_breaks,
     OwnFrameWaitsForSwitch: multicasts::reply_does_not_overtake_an_earlier_message,
+    OwnFrameWaitsForSwitch: short_cuts::multicast_changes_nothing_that_clients_see,
     MulticastFrameWaitsForSwitch:
         multicasts::multicast_does_not_overtake_the_messages_before_a_join,
     LostMulticastStopsPosition:

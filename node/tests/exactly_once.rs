@@ -3,6 +3,7 @@
 
 pub(crate) mod abandoned_pops;
 pub(crate) mod blocks;
+pub(crate) mod chance;
 pub(crate) mod chunks;
 pub(crate) mod cluster;
 pub(crate) mod cold_start;
@@ -26,6 +27,8 @@ pub(crate) mod resuming;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod shared_blocks;
+#[cfg(debug_assertions)]
+pub(crate) mod short_cuts;
 pub(crate) mod speculation;
 pub(crate) mod stalls;
 mod streams;

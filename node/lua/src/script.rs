@@ -92,6 +92,8 @@ pub struct Outcome {
     pub reply: Result<Vec<u8>, Stop>,
     /// The number of steps (units of work) charged to the script's budget.
     pub steps: u64,
+    /// Whether the script called `math.random`.
+    pub has_called_random: bool,
 }
 
 impl Script {
@@ -193,7 +195,8 @@ impl Script {
         if input.protocol == Protocol::Resp2 && !matches!(reply.first(), Some(b':' | b'$' | b'+')) {
             reply = replies::to_resp2(&reply).expect("the encoder writes valid RESP3");
         }
-        Outcome { reply: stop.map_or(Ok(reply), Err), steps }
+        let has_called_random = session.has_called_random.get();
+        Outcome { reply: stop.map_or(Ok(reply), Err), steps, has_called_random }
     }
 
     /// Returns the image (memory snapshot) that a call starts from, if any. The result is the same

@@ -44,6 +44,8 @@ struct CurrentCommand {
     request: Option<BatchedRequest>,
     /// `None` unless the command is a chunk (a group of commands from a gateway).
     chunk: Option<ChunkReplies>,
+    /// Whether the last step has changed any data or published a message.
+    has_effect: bool,
 }
 
 impl CurrentCommand {
@@ -147,6 +149,7 @@ impl Data {
                 wall_ms,
                 request: requests.next(),
                 chunk: None,
+                has_effect: false,
             };
             self.apply_command(&mut current, command);
         }
@@ -164,7 +167,7 @@ impl Data {
             current.chunk = Some(self.reply_cache.begin(chunk.head, &self.clients.table.memory));
         }
         let (id, mut run) = (current.id(), Run::new(current.origin, command));
-        let (effect_count, mut has_ended) = (self.store.effect_count(), false);
+        let (mut needs_log, mut depends_on_chance, mut has_ended) = (false, false, false);
         while let Some(name) = run.next_name() {
             let _recorded = crash::Applying::begin(current.position, current.wall_ms, name);
             let log = self.call_log_for(id);
@@ -176,15 +179,31 @@ impl Data {
                 local_replies: current.precomputed(),
                 log: &log,
             };
+            let effect_count = self.store.effect_count();
             let applied = run.step(&mut self.store, output);
+            current.has_effect = self.store.effect_count() != effect_count;
+            depends_on_chance = log.depends_on_chance();
+            needs_log |= current.has_effect || depends_on_chance;
             has_ended = matches!(applied, Applied::ChunkEnded);
             self.handle_applied(current, applied, log);
         }
         if is_chunk && let Some(client) = self.clients.table.get_mut(id.client_id) {
-            client.next_chunk_seed = rule!(PostponedWriteKeepsItsSeed, run.postponed_seed());
-            let is_idle = has_ended && self.store.effect_count() == effect_count;
-            client.idle_chunk_count =
-                if is_idle { client.idle_chunk_count.saturating_add(1) } else { 0 };
+            let discarded = rule!(PostponedWriteKeepsItsSeed, run.discarded());
+            let is_idle = has_ended && !needs_log && discarded.is_none();
+            client.idle_chunk_count = match rule!(IdleChunksStartSpeculation, is_idle) {
+                true => client.idle_chunk_count.saturating_add(1),
+                false => 0,
+            };
+            client.next_chunk_seed = None;
+            match discarded {
+                Some(it) if it.is_write && !client.is_shared_upstream() => {
+                    client.next_chunk_seed = Some(it.seed);
+                }
+                Some(it) if rule!(ResentCommandKeepsItsSeed, depends_on_chance) => {
+                    self.retry_seeds.keep(it.command, it.seed, self.clients.table.now_us);
+                }
+                _ => {}
+            }
         }
     }
 
@@ -242,7 +261,17 @@ impl Data {
             }
             Applied::EmptyAttempt(pop) => {
                 self.note_write(current, pop);
-                self.blocking.sleep(&mut self.clients, &self.store, id);
+                if current.request.is_some()
+                    && !self.blocking.sleep_if_empty(
+                        &mut self.clients,
+                        &self.store,
+                        id,
+                        &self.reply,
+                    )
+                {
+                    self.reply_from_log(current, Op::Write, log);
+                    self.clients.complete_with_end(id);
+                }
                 self.configure_key_recording();
                 self.propagate_changes(current.client_id());
             }
@@ -321,9 +350,14 @@ impl Data {
     /// connected to this node.
     fn reply_from_log(&mut self, current: &mut CurrentCommand, op: Op, mut log: CallLog) {
         let (id, read_keys) = (current.id(), rule!(ReadInWriteIsTracked, log.take_read_keys()));
-        // A read or `SELECT` in a chunk is counted only by the node that proposed it, just as for
-        // direct clients.
-        if current.request.is_some() || matches!(op, Op::Write) {
+        // A command without an effect is counted only by the node that proposed it. The other nodes
+        // would not have seen it without a log entry, as with speculation or an ordinary read.
+        let concerns_all = rule!(
+            OtherNodesCountOnlyEffects,
+            current.has_effect || log.rejection().is_some(),
+            instead_of = true
+        );
+        if current.request.is_some() || (matches!(op, Op::Write) && concerns_all) {
             self.clients.count_execution(NodeId(current.origin.node), id, log);
         }
         match &mut current.chunk {
@@ -351,6 +385,7 @@ impl Data {
                 self.clients.restart(id, ClientRequest::Exec(first));
             }
             Some(RequestKind::Blocks) => self.clients.decline_chunk(id),
+            _ if self.blocking.sleep_instead_of_failing(&mut self.clients, &self.store, id) => {}
             _ if self.clients.table.get(id.client_id).is_some() => {
                 self.clients.statistics.count_rejection(Limit::Disk);
                 self.clients.complete(id, &rejection);

@@ -176,7 +176,9 @@ impl Blocking {
         let log_ms = self.alarms.log_ms(now_us);
         let is_announcement = || BlockingCall::timeout_ms(call.spec, call.command).is_none();
         match (store.would_wait(waiter.call(), log_ms), waiter.is_in_queues()) {
-            (true, true) if waiter.follows_push || is_announcement() => Attempt::Execute,
+            (true, true) if self.waiters.has_early_pop(id.client_id) || is_announcement() => {
+                Attempt::Execute
+            }
             (true, true) => Attempt::Sleep,
             (true, false) => Attempt::CheckKeys,
             (false, _) if waiter.command.spec.is_read() => Attempt::CheckKeys,
@@ -262,6 +264,25 @@ impl Blocking {
             self.sleep(clients, store, id);
         }
         should_sleep
+            || (reply.error_code().is_some() && self.sleep_instead_of_failing(clients, store, id))
+    }
+
+    /// Puts a woken pop that has failed back to sleep if its keys have no element, because nothing
+    /// should have woken it. Returns false if the error must be sent to the client.
+    pub(super) fn sleep_instead_of_failing(
+        &mut self,
+        clients: &mut Clients,
+        store: &Store,
+        id: RequestId,
+    ) -> bool {
+        let should_sleep = self.waiters.get(id).is_some_and(|waiter| {
+            rule!(FailedEmptyPopBlocksAgain, waiter.has_slept)
+                && store.has_nothing_to_pop(waiter.call())
+        });
+        if should_sleep {
+            self.sleep(clients, store, id);
+        }
+        should_sleep
     }
 
     pub(super) fn sleep(&mut self, clients: &mut Clients, store: &Store, id: RequestId) {
@@ -277,25 +298,9 @@ impl Blocking {
             clients.table.send_frame(id.client_id, &Frame::Blocked(waiter.call().command));
         }
         self.waiters.put_to_sleep(id.client_id);
+        self.show_early_pop(clients, id.client_id);
         clients.set_stage(id, Stage::Waiting, 0);
         clients.set_blocked(id, true);
-    }
-
-    /// Call this when a write from `client` has joined the open batch.
-    pub(super) fn expect_pushes(
-        &mut self,
-        store: &Store,
-        client: ClientId,
-        (db, command): (u8, Command<'_>),
-    ) {
-        if self.waiters.sleeping_count() == 0 {
-            return;
-        }
-        store.forecast(db, command, |list, forecast| {
-            if self.waiters.has_queue_for(list) {
-                self.expected_pushes.add(list, client, forecast);
-            }
-        });
     }
 
     /// Records the keys that a command changed. `client` is its sender, if connected to this node.
@@ -376,7 +381,7 @@ impl Blocking {
         while let Some(key) = self.alarms.take_due(clients.table.now_us) {
             self.touched_keys.entry(key).or_default();
         }
-        let mut has_woken = false;
+        let mut ready = Vec::new();
         while let Some(store) = store
             && let Some((key, cause)) = self.touched_keys.pop_first()
         {
@@ -388,9 +393,16 @@ impl Blocking {
             for (id, error) in woken.clients {
                 match error {
                     Some(error) => self.unblock(clients, id, &error),
-                    None => has_woken |= self.wake(clients, id, cause),
+                    None => ready.push((id, cause)),
                 }
             }
+        }
+        // A pop with several keys may take the element of another key than the one that woke it.
+        let ticket = |(id, _): &(ClientId, _)| self.waiters.of_client(*id).map(|it| it.ticket);
+        rule!(OldestWaiterPopsFirst, ready.sort_by_key(ticket));
+        let mut has_woken = false;
+        for (id, cause) in ready {
+            has_woken |= self.wake(clients, id, cause);
         }
         while let Some((deadline_us, id)) = self.waiters.first_deadline()
             && deadline_us <= clients.table.now_us
@@ -400,26 +412,10 @@ impl Blocking {
         has_woken | self.wake_for_expected_pushes(clients, store)
     }
 
-    /// Wakes one sleeper for each element that the writes in the open batch are expected to push.
-    /// Returns false if there is none.
-    fn wake_for_expected_pushes(&mut self, clients: &mut Clients, store: Option<&Store>) -> bool {
-        let mut has_woken = false;
-        for (list, pushers) in self.expected_pushes.take() {
-            let Some(store) = store else { break };
-            let sleepers = self.waiters.oldest_sleepers(list, pushers.len(), store);
-            for (id, pusher) in sleepers.into_iter().zip(pushers) {
-                if self.wake(clients, id, Some(pusher)) {
-                    self.waiters.note_follows_push(id);
-                    has_woken = true;
-                }
-            }
-        }
-        has_woken
-    }
-
     pub(super) fn remove_completed_waiters(&mut self, clients: &mut Clients) {
         for id in clients.take_completed_exclusive() {
             self.remove_waiter(id);
+            self.show_early_pop(clients, id);
         }
     }
 
@@ -437,6 +433,7 @@ impl Blocking {
 
     pub(super) fn blocked_count(&self) -> usize {
         self.waiters.sleeping_count()
+            + rule!(EarlyPopCountsAsBlocked, self.waiters.early_pop_count())
     }
 
     /// Completes the client's blocked command with `reply`.

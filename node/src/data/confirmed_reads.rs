@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 
 use paxos::Slot;
-use rand::RngCore;
 use rules::rule;
 
 use super::Data;
@@ -111,15 +110,10 @@ impl Data {
         }
     }
 
-    /// Returns the time and random seed for a read. The time determines which keys have expired.
-    pub(super) fn new_read_context(&mut self, clock_ms: u64) -> Reading {
-        Reading { clock_ms: clock_ms.max(self.store.time_ms()), seed: self.random.next_u64() }
-    }
-
     /// Serves a read, unless it turns out to be too long for the data thread. Returns its cost in
     /// steps (units of work), including the cost of the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
-        let reading = self.new_read_context(read.clock_ms);
+        let reading = read.reading(&self.store);
         if self
             .clients
             .table

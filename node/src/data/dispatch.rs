@@ -1,10 +1,11 @@
 //! Sends a request along its [`Route`], or holds it (queues it until it can run). New requests and
 //! retries take the same path.
 
+use rand::RngCore;
 use rand::rngs::SmallRng;
 use rules::rule;
 use store::apply::SessionAction;
-use store::resp::{CommandBuf, Reply};
+use store::resp::{Command, CommandBuf, Reply};
 
 use super::Data;
 use super::batching::{Batches, RequestKind, argument_steps};
@@ -76,6 +77,9 @@ impl Data {
 
     /// Like [`Data::begin`], but copies the command only if it has to be queued.
     pub(super) fn begin_command(&mut self, id: RequestId, call: Call<'_>) {
+        if call.spec.is_write() {
+            self.restore_seed(id, Some(call.command));
+        }
         let dispatched = self.dispatch(id, |router, client| {
             client.check_order(id.sequence)?;
             router.route_command(id, client, call)
@@ -89,10 +93,31 @@ impl Data {
 
     /// Dispatches a new request, or queues it if it cannot run yet.
     pub(super) fn begin(&mut self, id: RequestId, request: ClientRequest) {
+        if matches!(request, ClientRequest::Blocks) {
+            self.restore_seed(id, None);
+        }
         let mut held = HeldRequest { id, request, counted_reason: None };
         if self.try_dispatch(&mut held).is_err() {
             self.clients.hold(held);
         }
+    }
+
+    /// Gives a new chunk its seed if its first write has been discarded on a shared upstream
+    /// connection. `first` is `None` if the chunk has only blocks.
+    fn restore_seed(&mut self, id: RequestId, first: Option<Command<'_>>) {
+        if self.retry_seeds.is_empty() {
+            return;
+        }
+        let Some(client) = self.clients.table.get(id.client_id) else { return };
+        let Some(chunk) = client.chunk_of(id.sequence) else { return };
+        if client.is_shared_upstream() || client.next_chunk_seed.is_some() {
+            return;
+        }
+        let offered = if first.is_some() { &[][..] } else { &chunk.further };
+        let (blocks, _) = self.router().choose_blocks(client, client.mode(id.sequence), offered, 0);
+        let first = first.or_else(|| Command::decode(&blocks).words().next().map(Command::decode));
+        let seed = first.and_then(|it| self.retry_seeds.take(it, self.clients.table.now_us));
+        self.clients.table.update(id.client_id, |client| client.next_chunk_seed = seed);
     }
 
     /// Tries to dispatch a request that is not in any queue. On error, the caller must queue it for
@@ -132,8 +157,13 @@ impl Data {
         else {
             return Ok(());
         };
-        let route = find_route(&self.router(), client)?;
+        let mut route = find_route(&self.router(), client)?;
         let mode = client.mode(id.sequence);
+        if let Route::Write { chunk, .. } = &mut route
+            && let Some(head) = self.blocking.conditional_head(id, client)
+        {
+            chunk.head = head.command(&[], mode.protocol, &[]);
+        }
         let bytes_max = self.command_bytes_max();
         let is_write = matches!(route, Route::Write { .. } | Route::Blocks(_) | Route::Exec { .. });
         let Data { clients, batches, random, .. } = self;
@@ -152,12 +182,16 @@ impl Data {
             }
             Route::Read(call) => {
                 clients.set_stage(id, Stage::Read, 0);
+                let read = call.filter(|it| it.spec.is_read());
+                let kept =
+                    read.and_then(|it| self.retry_seeds.take(it.command, clients.table.now_us));
                 let command = call.map(Call::into_owned);
-                self.reads.add(id, command.map_or(ClientRequest::Barrier, ClientRequest::Command));
+                let request = command.map_or(ClientRequest::Barrier, ClientRequest::Command);
+                self.reads.add(id, request, kept.unwrap_or_else(|| random.next_u64()));
             }
             Route::SpeculativeBlocks => {
                 clients.set_stage(id, Stage::Read, 0);
-                self.reads.add(id, ClientRequest::Blocks);
+                self.reads.add(id, ClientRequest::Blocks, random.next_u64());
             }
             Route::Subscription(call, change) => {
                 self.pubsub

@@ -77,13 +77,14 @@ impl PendingReads {
         self.confirmed.check_invariants();
     }
 
-    pub(super) fn add(&mut self, id: RequestId, request: ClientRequest) {
+    pub(super) fn add(&mut self, id: RequestId, request: ClientRequest, seed: u64) {
         self.waiting.push(WaitingRead {
             id,
             request,
             path: ReadPath::Round,
             accepted_us: 0,
             clock_ms: 0,
+            seed,
             retry_after: None,
             is_long: false,
         });

@@ -74,9 +74,9 @@ impl Data {
             Some(user) => commands::check_permissions(users, user.user_id, spec, command),
             None => Ok(()),
         };
-        if may_defer
-            && (permissions.is_err() || commands::has_unknown_password(users, spec, command))
-        {
+        let needs_users = may_defer
+            && (permissions.is_err() || commands::has_unknown_password(users, spec, command));
+        if needs_users || (permissions.is_ok() && self.blocking.must_delay(spec, command)) {
             if let Some(barrier) = self.clients.add_barrier(id, command) {
                 self.begin(barrier, ClientRequest::Barrier);
             }

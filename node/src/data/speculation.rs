@@ -6,10 +6,13 @@
 //! that leaves the copy unchanged was in effect a read, so its reply is linearizable. The first
 //! command that does have an effect ends the speculation, and takes the usual path through the log.
 //!
+//! So does a command that depends on chance, whatever its outcome. Keeping the outcomes without an
+//! effect and repeating the others would make effects rarer than they should be.
+//!
 //! Speculation does not use up the chunk's number. If the connection breaks, the gateway finds that
 //! the chunk was not executed, and resends the commands that have no reply yet.
 
-use rules::required;
+use rules::{required, rule};
 use store::activity::CallLog;
 use store::apply::{Applied, LogCommand, Origin, Output, Run, queueing_replies};
 use store::commands::{self, Transaction};
@@ -73,7 +76,8 @@ impl Data {
         speculation.steps
     }
 
-    /// Executes a command or a transaction. If it has no effect, sends its replies and returns true.
+    /// Executes a command or a transaction. If it needs no log entry, sends its replies and returns
+    /// true.
     fn try_command(
         &mut self,
         speculation: &mut Speculation,
@@ -83,7 +87,9 @@ impl Data {
         let mut log = self.call_log_for(id);
         let Some(op) = speculation.execute(command, &log, &mut self.reply) else { return false };
         let has_no_effect = speculation.copy.effect_count() == self.store.effect_count();
-        if !required!(SpeculationEndsAtFirstEffect, has_no_effect) {
+        if !required!(SpeculationEndsAtFirstEffect, has_no_effect)
+            || rule!(SpeculationEndsAtChance, log.depends_on_chance())
+        {
             return false;
         }
         if let Some(transaction) = Transaction::read(command) {

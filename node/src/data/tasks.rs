@@ -1,6 +1,7 @@
 //! Starts, cancels and finishes the background tasks queued in `background.rs`.
 
 use paxos::Slot;
+use rules::rule;
 use store::activity::CallLog;
 use store::resp::{Command, Reply, ReplyWriter};
 use store::{Limit, PastDeadline};
@@ -72,8 +73,13 @@ impl Data {
         }
         let read = self.reads.confirmed.first_of(id.client_id);
         let command = read.command().expect("only a command can be long").clone();
-        let clock_ms = read.clock_ms;
-        let (reading, log) = (self.new_read_context(clock_ms), Box::new(self.call_log_for(*id)));
+        let reading = read.reading(&self.store);
+        let reading = rule!(
+            LongReadKeepsItsSeed,
+            reading,
+            instead_of = store::Reading { seed: !reading.seed, ..reading }
+        );
+        let log = Box::new(self.call_log_for(*id));
         let mode = self.clients.table.get(id.client_id)?.mode(id.sequence);
         let (store, below) = (self.store.cancellable_copy(cancel), self.first_unapplied);
         let bytes_max = match self.behaviour.clients_bytes_max as usize {

@@ -1,9 +1,9 @@
 //! Records what a node has executed, for `INFO` statistics, `SLOWLOG` and `MONITOR`. None of this
 //! is replicated state, and none of it affects data commands.
 //!
-//! A node executes every write in the cluster, plus the other commands of its own clients. The
-//! store records the commands of one request in a [`CallLog`]. The node passes that log to
-//! [`Activity::add`], or discards it if the request will be executed again later.
+//! A node records all commands of its own clients, and the other nodes' writes that have an effect
+//! or hit a limit. The store records the commands of one request in a [`CallLog`]. The node passes
+//! that log to [`Activity::add`], or discards it if the request will be executed again later.
 
 mod call_log;
 mod slow_log;

@@ -12,7 +12,6 @@ mod forecast;
 mod log_command;
 mod put_back;
 
-pub use forecast::Forecast;
 pub use log_command::{ChunkHead, ChunkKind, DryRun, LogCommand, LoggedChunk, SessionAction};
 pub use put_back::{PUT_BACK_SINCE, Pop};
 
@@ -85,7 +84,8 @@ pub enum Applied<'a> {
     /// to the same database.
     Selected(u8),
     /// The blocking command at the start of a chunk found no data. Block the client. The chunk's
-    /// sequence number is not consumed, so a retry can reuse it.
+    /// sequence number is not consumed, so a retry can reuse it. Since store version 5, the reply to
+    /// a pop can also be an error, which only a client that has not blocked yet must get.
     EmptyAttempt(Command<'a>),
     /// The write exceeded its work budget and was rolled back. Dry-run it with this random seed,
     /// and propose it again if the dry run completes. If it came in a chunk, the chunk's sequence
@@ -121,7 +121,15 @@ pub enum Applied<'a> {
 pub struct Run<'a> {
     origin: Origin,
     next: Next<'a>,
-    postponed_seed: Option<u64>,
+    discarded: Option<Discarded<'a>>,
+}
+
+/// An attempt that exceeded its work budget and left no trace. Its retry needs the same seed.
+#[derive(Clone, Copy, Debug)]
+pub struct Discarded<'a> {
+    pub command: Command<'a>,
+    pub seed: u64,
+    pub is_write: bool,
 }
 
 enum Next<'a> {
@@ -184,13 +192,12 @@ impl Store {
 impl<'a> Run<'a> {
     #[inline]
     pub fn new(origin: Origin, command: LogCommand<'a>) -> Run<'a> {
-        Run { origin, next: Next::Begin(command), postponed_seed: None }
+        Run { origin, next: Next::Begin(command), discarded: None }
     }
 
-    /// If the chunk ended early because a command after its first was postponed for exceeding its
-    /// work budget, returns that command's random seed.
-    pub fn postponed_seed(&self) -> Option<u64> {
-        self.postponed_seed
+    /// Returns the command before which the chunk has ended, if that command took too long.
+    pub fn discarded(&self) -> Option<Discarded<'a>> {
+        self.discarded
     }
 
     /// Returns the name of the command that the next [`Run::step`] will execute, or `None` if the
@@ -319,12 +326,12 @@ impl<'a> Run<'a> {
         let seed = dry_run.map_or(fresh_seed, |dry_run| dry_run.seed);
         let cost =
             store.apply_or_postpone(seed, (sender, command), steps, local_replies, log, reply);
-        self.postponed_seed = cost.is_none().then_some(seed);
+        self.discarded = cost.is_none().then_some(Discarded { command, seed, is_write: true });
         cost
     }
 
     fn postponed_outcome(&mut self, write: Command<'a>) -> Applied<'a> {
-        Applied::Postponed(write, self.postponed_seed.take().expect("the write was postponed"))
+        Applied::Postponed(write, self.discarded.take().expect("the write was postponed").seed)
     }
 
     /// Executes the first command in a gateway's chunk of commands, unless the chunk's sequence
@@ -343,6 +350,10 @@ impl<'a> Run<'a> {
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
         let mut output = Output { reply_bytes_max, local_replies: &local_replies, ..output };
         let mut rest = RestOfChunk::new(subsequent);
+        let may_block = matches!(head.kind, ChunkKind::MayBlock | ChunkKind::Behind(_));
+        let is_empty_pop = may_block
+            && rule!(FailedEmptyPopKeepsItsNumber, store.version() >= 5)
+            && self.has_nothing_to_pop(store, first);
         let cost = match head.kind {
             ChunkKind::Blocks => {
                 let Some(applied) = self.execute_block(store, first, &mut rest, output) else {
@@ -356,7 +367,16 @@ impl<'a> Run<'a> {
             ChunkKind::DryRun(dry_run) => {
                 self.write_or_postpone(store, first, Some(dry_run), &mut output)
             }
-            ChunkKind::MayBlock => Some(self.write(store, first, &mut output)),
+            ChunkKind::Behind(older)
+                if rule!(PopWaitsForOlderChunk, store.accepts_chunk(older)) =>
+            {
+                output.reply.restart(self.origin.protocol, reply_bytes_max);
+                output.reply.null_array();
+                return Applied::EmptyAttempt(first);
+            }
+            ChunkKind::MayBlock | ChunkKind::Behind(_) => {
+                Some(self.write(store, first, &mut output))
+            }
         };
         let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.user_id);
         let Some(cost) = cost else {
@@ -364,16 +384,19 @@ impl<'a> Run<'a> {
             return self.postponed_outcome(first);
         };
         let reply_bytes = output.reply.len_bytes();
-        if head.kind == ChunkKind::MayBlock
-            && reply_bytes <= NULL_BYTES_MAX
-            && output.reply.is_null()
-        {
+        let is_null = reply_bytes <= NULL_BYTES_MAX && output.reply.is_null();
+        if is_empty_pop || (may_block && is_null) {
             rule!(EmptyAttemptKeepsItsNumber, (), instead_of = use_number());
             return Applied::EmptyAttempt(first);
         }
         use_number();
         self.next = Next::Subsequent(RestOfChunk { reply_bytes, write_steps: cost.steps, ..rest });
         Applied::Write(first, cost)
+    }
+
+    fn has_nothing_to_pop(&self, store: &Store, command: Command<'_>) -> bool {
+        let call = |spec| BlockingCall { spec, db: self.origin.sender.db, command };
+        commands::check(command).is_ok_and(|spec| store.has_nothing_to_pop(call(spec)))
     }
 
     /// Executes the next command in a gateway's chunk of commands. Returns `None`, without
@@ -429,7 +452,12 @@ impl<'a> Run<'a> {
             // An earlier write may have made this read more expensive than the proposing node
             // expected.
             let steps_max = CHUNK_LIMITS.read_steps_max - rest.read_steps;
-            rest.read_steps += store.read_in_log(self.origin, command, steps_max, output)?;
+            let Some(steps) = store.read_in_log(self.origin, command, steps_max, output) else {
+                let seed = store.command_seed(self.origin.applying);
+                self.discarded = Some(Discarded { command, seed, is_write: false });
+                return None;
+            };
+            rest.read_steps += steps;
             Applied::Read
         } else if has_blocks && let Some(transaction) = Transaction::read(command) {
             let cost = self.write_or_postpone(store, command, None, &mut output)?;

@@ -10,6 +10,8 @@ rules::names! {
     SettleRemembersPutBack,
     PutBackIgnoresLimitAndPermissions,
     EmptyAttemptKeepsItsNumber,
+    FailedEmptyPopKeepsItsNumber,
+    PopWaitsForOlderChunk,
     ChunkFollowsItsSelect,
     ChunkEndsBeforeEmptyPop,
     ChunkEndsBeforeWatchedTransaction,

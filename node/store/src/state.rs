@@ -391,6 +391,11 @@ impl Store {
     pub(crate) fn begin_command(&mut self, applying: Applying) -> u64 {
         self.advance(applying);
         self.command_count += 1;
+        self.command_seed(applying)
+    }
+
+    /// Returns the random seed of the command that has begun last.
+    pub(crate) fn command_seed(&self, applying: Applying) -> u64 {
         xxh3_64_with_seed(&self.command_count.to_le_bytes(), applying.seed)
     }
 

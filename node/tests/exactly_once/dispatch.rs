@@ -63,12 +63,13 @@ fn respond(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command
         data.clients.table.get(id).expect("the client is connected").connection.clone();
     let mut activity = std::mem::take(&mut data.clients.statistics.activity);
     let server = Server(data);
-    let reply = commands::execute_local(
-        spec,
-        &mut CommandContext::new(&mut connection, &server, &mut activity),
-        command,
-    );
+    let mut context = CommandContext::new(&mut connection, &server, &mut activity);
+    let reply = commands::execute_local(spec, &mut context, command);
+    let unblocked = context.unblocked;
     data.clients.statistics.activity = activity;
     data.clients.table.get_mut(id).expect("the client is connected").replace_connection(connection);
     data.send_local_reply(now, id, spec, reply);
+    if let Some((other, reply)) = unblocked {
+        data.unblock(ClientId(other), &reply);
+    }
 }

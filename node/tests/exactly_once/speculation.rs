@@ -6,7 +6,7 @@ const RELEASE: &str =
     "EVAL if(redis.call('GET',KEYS[1])==ARGV[1])then\treturn(redis.call('DEL',KEYS[1]))end 1 lock";
 
 /// Makes the node speculate on the client's next write.
-fn poll(rig: &mut Rig) {
+pub(super) fn poll(rig: &mut Rig) {
     for _ in 0..16 {
         rig.send("RPOP empty");
         rig.await_bytes(1);
@@ -14,12 +14,12 @@ fn poll(rig: &mut Rig) {
     }
 }
 
-fn next_slot(rig: &Rig) -> u64 {
+pub(super) fn next_slot(rig: &Rig) -> u64 {
     rig.cluster.nodes[rig.leader].first_unapplied().0
 }
 
 #[test]
-fn polling_does_not_enter_the_log() {
+pub(crate) fn polling_does_not_enter_the_log() {
     let mut rig = Rig::new();
     rig.ask_directly(&format!("{RELEASE} nobody; SET lock owner; SADD set a"));
     poll(&mut rig);

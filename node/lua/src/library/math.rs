@@ -48,6 +48,7 @@ fn ldexp(lua: Lua) -> usize {
 
 /// `math.random([[low,] high])`. The generator is POSIX `lrand48`, as in Redis.
 fn random(lua: Lua) -> usize {
+    lua.session().has_called_random.set(true);
     let state = &lua.session().random;
     state.set(state.get().wrapping_mul(0x5_deec_e66d).wrapping_add(11) & ((1 << 48) - 1));
     let fraction = ((state.get() >> 17) % i32::MAX as u64) as f64 / f64::from(i32::MAX);

@@ -25,6 +25,7 @@ pub(crate) struct Session<'h> {
     pub(crate) protocol: Cell<Protocol>,
     /// The state of `math.random`.
     pub(crate) random: Cell<u64>,
+    pub(crate) has_called_random: Cell<bool>,
     pub(crate) json: Cell<JsonSettings>,
     /// The step budget at the start of the script. Set by `Machine`.
     pub(super) steps_max: Cell<i64>,
@@ -59,6 +60,7 @@ impl<'h> Session<'h> {
             host: Cell::new(host),
             protocol: Cell::new(Protocol::Resp2),
             random: Cell::new(seed),
+            has_called_random: Cell::new(false),
             json: Cell::new(json),
             steps_max: Cell::new(0),
         }

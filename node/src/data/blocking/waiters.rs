@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rules::rule;
 use rustc_hash::FxHashMap;
 use store::commands::{AwaitedKey, BlockingCall, Readiness};
 use store::resp::Reply;
+use store::resp::gateway::ChunkId;
 use store::{KeyId, Store};
 
 use crate::data::clients::{ClientId, ClientTable, OwnedCommand, RequestId};
@@ -19,12 +19,10 @@ pub(super) struct Waiter {
     /// `u64::MAX` if the command has no timeout.
     pub(super) deadline_us: u64,
     /// Arrival order: waiters with lower numbers arrived earlier.
-    ticket: u64,
+    pub(super) ticket: u64,
     /// The queues that it waits in. Empty until a confirmed read has checked its keys.
     awaited: Vec<AwaitedKey>,
     pub(super) has_slept: bool,
-    /// Whether it is awake for a push that may not have been applied yet (`early_pops.rs`).
-    pub(super) follows_push: bool,
     /// The client whose write woke it.
     pub(super) cause: Option<ClientId>,
 }
@@ -38,6 +36,9 @@ pub(super) struct Waiters {
     /// The sleeping waiters, by deadline. Every other waiter is an ordinary request that is held,
     /// being read, or in a batch.
     deadlines: BTreeSet<(u64, ClientId)>,
+    /// The waiters that are awake for a push that may not have been applied yet (`early_pops.rs`),
+    /// each with the chunk that must be executed before its pop, if any.
+    early_pops: BTreeMap<ClientId, Option<ChunkId>>,
     /// For each client whose writes woke waiters, how many of these waiters are still awake.
     caused_counts: FxHashMap<ClientId, usize>,
     last_ticket: u64,
@@ -75,17 +76,8 @@ impl Waiters {
     ) {
         self.last_ticket += 1;
         let (ticket, awaited) = (self.last_ticket, Vec::new());
-        let waiter = Waiter {
-            id,
-            command,
-            db,
-            deadline_us,
-            ticket,
-            awaited,
-            has_slept: false,
-            follows_push: false,
-            cause: None,
-        };
+        let waiter =
+            Waiter { id, command, db, deadline_us, ticket, awaited, has_slept: false, cause: None };
         let previous = self.by_client.insert(id.client_id, waiter);
         assert!(previous.is_none(), "read a request from a blocked connection");
     }
@@ -138,7 +130,8 @@ impl Waiters {
     pub(super) fn put_to_sleep(&mut self, id: ClientId) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
         self.deadlines.insert((waiter.deadline_us, id));
-        (waiter.has_slept, waiter.follows_push) = (true, false);
+        self.early_pops.remove(&id);
+        waiter.has_slept = true;
         let cause = waiter.cause.take();
         self.forget_cause(cause);
     }
@@ -155,8 +148,20 @@ impl Waiters {
         Some(waiter)
     }
 
-    pub(super) fn note_follows_push(&mut self, id: ClientId) {
-        self.by_client.get_mut(&id).expect("the waiter was just woken").follows_push = true;
+    pub(super) fn note_early_pop(&mut self, id: ClientId, older: Option<ChunkId>) {
+        self.early_pops.insert(id, older);
+    }
+
+    pub(super) fn older_chunk(&self, id: ClientId) -> Option<ChunkId> {
+        *self.early_pops.get(&id)?
+    }
+
+    pub(super) fn has_early_pop(&self, id: ClientId) -> bool {
+        self.early_pops.contains_key(&id)
+    }
+
+    pub(super) fn early_pop_count(&self) -> usize {
+        self.early_pops.len()
     }
 
     pub(super) fn remove(&mut self, id: ClientId) -> Option<Waiter> {
@@ -165,6 +170,7 @@ impl Waiters {
             self.queues.remove(&(*awaited, waiter.ticket));
         }
         self.deadlines.remove(&(waiter.deadline_us, id));
+        self.early_pops.remove(&id);
         self.forget_cause(waiter.cause);
         Some(waiter)
     }
@@ -178,7 +184,7 @@ impl Waiters {
         }
     }
 
-    fn is_asleep(&self, id: ClientId) -> bool {
+    pub(super) fn is_asleep(&self, id: ClientId) -> bool {
         self.deadlines.contains(&(self.by_client[&id].deadline_us, id))
     }
 
@@ -243,21 +249,17 @@ impl Waiters {
         woken
     }
 
-    /// Returns up to `count` clients that are asleep on `list`, oldest first. Returns none if the key
-    /// has another type, because a push to it fails.
-    pub(super) fn oldest_sleepers(
-        &self,
-        list: AwaitedKey,
-        count: usize,
-        store: &Store,
-    ) -> Vec<ClientId> {
-        let queue = self.queues.range((list, 0)..=(list, u64::MAX)).map(|(_, entry)| *entry);
-        let Some((first, position)) = queue.clone().next() else { return Vec::new() };
-        let readiness = store.readiness(self.by_client[&first].call(), position, store.time_ms());
-        if rule!(EarlyPopNeedsList, readiness == Readiness::WrongType) {
-            return Vec::new();
-        }
-        queue.map(|(id, _)| id).filter(|id| self.is_asleep(*id)).take(count).collect()
+    /// Returns the tickets and clients of the sleepers in a queue, oldest first.
+    pub(super) fn sleepers(&self, awaited: AwaitedKey) -> impl Iterator<Item = (u64, ClientId)> {
+        let entries = self.queues.range((awaited, 0)..=(awaited, u64::MAX));
+        entries.map(|((_, ticket), (id, _))| (*ticket, *id)).filter(|(_, id)| self.is_asleep(*id))
+    }
+
+    /// Returns the client directly ahead of this one in each of its queues.
+    pub(super) fn predecessors(&self, id: ClientId) -> impl Iterator<Item = ClientId> {
+        let Waiter { awaited, ticket, .. } = &self.by_client[&id];
+        let ahead = |&it| self.queues.range((it, 0)..(it, *ticket)).next_back();
+        awaited.iter().filter_map(ahead).map(|(_, (id, _))| *id)
     }
 
     pub(super) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {
@@ -271,6 +273,12 @@ impl Waiters {
             let client = clients.get(id).expect("a waiter is removed with its connection");
             let is_asleep = self.is_asleep(id);
             assert_eq!(client.connection.is_blocked, is_asleep, "`is_blocked` is wrong for {id:?}");
+            let has_early_pop = client.connection.has_early_pop;
+            assert_eq!(
+                has_early_pop,
+                self.has_early_pop(id),
+                "`has_early_pop` is wrong for {id:?}"
+            );
             assert!(!is_asleep || waiter.is_in_queues(), "no key can wake {id:?}");
             sleeping_count += usize::from(is_asleep);
             for awaited in &waiter.awaited {

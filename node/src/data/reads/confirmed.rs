@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use paxos::Slot;
 use rustc_hash::FxHashMap;
+use store::{Reading, Store};
 
 use crate::data::clients::{ClientId, ClientRequest, OwnedCommand, RequestId};
 
@@ -17,6 +18,9 @@ pub(in crate::data) struct WaitingRead {
     pub(in crate::data) accepted_us: u64,
     /// The leader's log time when the read was confirmed.
     pub(in crate::data) clock_ms: u64,
+    /// The random seed for all attempts. Otherwise a script would get a new draw whenever it took a
+    /// long branch.
+    pub(in crate::data) seed: u64,
     /// Set if the read found a key that has expired by `clock_ms` but not yet by the log's
     /// timestamps. The read is retried when this slot is applied. It must not wait until the log
     /// reaches the expiry time: if this slot extends the key's TTL, the leader never proposes an
@@ -27,6 +31,11 @@ pub(in crate::data) struct WaitingRead {
 }
 
 impl WaitingRead {
+    /// Returns the read's time and random seed. The time determines which keys have expired.
+    pub(in crate::data) fn reading(&self, store: &Store) -> Reading {
+        Reading { clock_ms: self.clock_ms.max(store.time_ms()), seed: self.seed }
+    }
+
     pub(in crate::data) fn command(&self) -> Option<&OwnedCommand> {
         match &self.request {
             ClientRequest::Command(command) => Some(command),

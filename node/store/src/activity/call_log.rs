@@ -59,6 +59,7 @@ pub struct CallLog {
     /// The keys accessed by read commands. `None` unless the client has `CLIENT TRACKING` enabled.
     read_keys: Option<Box<RefCell<KeyList>>>,
     rejection: Cell<Option<Limit>>,
+    depends_on_chance: Cell<bool>,
 }
 
 #[derive(Default)]
@@ -123,6 +124,7 @@ impl CallLog {
             calls: RefCell::default(),
             read_keys: None,
             rejection: None.into(),
+            depends_on_chance: false.into(),
         }
     }
 
@@ -133,6 +135,17 @@ impl CallLog {
     /// The limit that aborted the request, if any.
     pub fn rejection(&self) -> Option<Limit> {
         self.rejection.get()
+    }
+
+    pub(crate) fn note_chance(&self) {
+        self.depends_on_chance.set(true);
+    }
+
+    /// Whether the request has drawn a random number or called `TIME`. Another attempt may then have
+    /// another outcome on the same data.
+    #[inline]
+    pub fn depends_on_chance(&self) -> bool {
+        self.depends_on_chance.get()
     }
 
     #[inline]

@@ -8,23 +8,14 @@ use crate::keyspace::Kind;
 use crate::resp::Command;
 use crate::state::Store;
 
-/// What a command is expected to do to a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Forecast {
-    /// It adds this many elements to a list.
-    Pushes(usize),
-    /// It writes to the key in another way, and may change its type.
-    OtherWrite,
-}
-
 impl Store {
-    /// Calls `note` for each key that a log command for database `db` writes to. Blocking pops are
-    /// left out. Each key is given as a blocked list pop awaits it.
+    /// Calls `note` for each `LPUSH` and `RPUSH` in a log command for database `db`, with the list
+    /// as a blocked pop awaits it, and the number of elements.
     pub fn forecast(
         &self,
         mut db: u8,
         command: Command<'_>,
-        mut note: impl FnMut(AwaitedKey, Forecast),
+        mut note: impl FnMut(AwaitedKey, usize),
     ) {
         match LogCommand::decode(command) {
             LogCommand::Write(block) | LogCommand::Postponable(block, _) => {
@@ -43,7 +34,7 @@ impl Store {
         &self,
         db: &mut u8,
         block: Command<'_>,
-        note: &mut impl FnMut(AwaitedKey, Forecast),
+        note: &mut impl FnMut(AwaitedKey, usize),
     ) {
         let transaction = Transaction::read(block);
         for &command in transaction.as_ref().map_or(&[block][..], |it| &it.commands) {
@@ -51,13 +42,9 @@ impl Store {
             if spec.connection_effect == ConnectionEffect::Selects {
                 let index = spec.arguments(command).next();
                 *db = index.and_then(|it| commands::database(it).ok()).unwrap_or(*db);
-            } else if spec.is_write() && !spec.is_blocking_pop() {
-                let forecast = match spec.name {
-                    "lpush" | "rpush" => Forecast::Pushes(command.len() - 2),
-                    _ => Forecast::OtherWrite,
-                };
+            } else if matches!(spec.name, "lpush" | "rpush") {
                 for key in spec.keys(command) {
-                    note(self.awaited_key(*db, key, Kind::List, b"", true), forecast);
+                    note(self.awaited_key(*db, key, Kind::List, b"", true), command.len() - 2);
                 }
             }
         }

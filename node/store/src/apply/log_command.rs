@@ -90,6 +90,9 @@ pub enum ChunkKind {
     /// The first command gets no special treatment: as with any later command, the chunk may end
     /// without executing it. Requires store version 3.
     Blocks,
+    /// Like `MayBlock`, but the attempt finds nothing while this chunk of an older blocked client
+    /// can still be executed. Requires store version 5.
+    Behind(ChunkId),
 }
 
 /// The result of running a write on a copy of the store.
@@ -182,6 +185,7 @@ impl SessionAction {
 
 impl ChunkHead {
     /// The maximum encoding overhead of a chunk in bytes, on top of its commands and replies.
+    /// [`ChunkKind::Behind`], which has only one short command, takes 8 bytes more.
     pub const OVERHEAD_BYTES: usize = 66;
 
     /// Returns the log command arguments that precede the chunk's first command. Each argument in

@@ -143,6 +143,17 @@ impl Store {
         })
     }
 
+    /// Whether this is a pop from lists or sorted sets, and each of its keys is missing or has
+    /// another type.
+    pub fn has_nothing_to_pop(&self, call: BlockingCall<'_>) -> bool {
+        let Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) = call.spec.blocks else {
+            return false;
+        };
+        self.inspect(call.db, |view| {
+            !call.keys().any(|key| view.collection(key, kind).is_ok_and(|it| item_count(it) > 0))
+        })
+    }
+
     /// Returns the write, if any, that must be executed before this command blocks. This
     /// *announcement* creates the stream consumer or records that it is alive. It is the same
     /// command without its timeout, so that nodes do not mistake its null reply for a blocking read

@@ -243,7 +243,7 @@ fn client_info_line(connection: &ConnectionState, now_ms: u64) -> String {
     let flags = [
         (connection.is_monitor, 'O'),
         (connection.is_subscriber(), 'P'),
-        (connection.is_blocked, 'b'),
+        (connection.is_blocked || connection.has_early_pop, 'b'),
         (tracking.is_some(), 't'),
         (tracking.is_some_and(|it| it.is_redirect_broken), 'R'),
         (tracking.is_some_and(|it| it.mode == TrackingMode::Broadcast), 'B'),

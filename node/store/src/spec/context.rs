@@ -47,6 +47,9 @@ pub struct ConnectionState {
     pub application_address: Option<String>,
     /// Whether the client is blocked on a key, as in `BLPOP`.
     pub is_blocked: bool,
+    /// Whether its blocked pop has been proposed together with a push that may still fail. Until
+    /// then, other clients must see it as blocked.
+    pub has_early_pop: bool,
     /// The number of subscriptions for each [`Topic`](crate::Topic).
     pub subscription_counts: [usize; 3],
     /// Set by `CLIENT TRACKING ON`.

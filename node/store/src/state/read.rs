@@ -62,6 +62,9 @@ impl<'a> View<'a> {
 
     /// Returns the next random number in `0..limit`.
     pub(crate) fn random_below(self, limit: usize) -> usize {
+        if limit > 1 {
+            self.execution.log().note_chance();
+        }
         self.execution.random() as usize % limit.max(1)
     }
 

@@ -226,6 +226,8 @@ impl Node {
                 let kind = match &kind[..] {
                     b"blocks" => ChunkKind::Blocks,
                     b"attempt" => ChunkKind::MayBlock,
+                    // Behind the chunk with the same number in session 1.
+                    b"behind" => ChunkKind::Behind(ChunkId { session: SessionId(1), ..id }),
                     b"tried" => ChunkKind::DryRun(DryRun { steps: 1 << 24, seed: 1 }),
                     _ => ChunkKind::NoDryRun,
                 };

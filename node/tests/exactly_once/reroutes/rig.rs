@@ -39,6 +39,10 @@ pub(crate) struct Rig {
     pub(crate) stalled: Option<usize>,
     /// The upstream connections on which the node's output is held back.
     pub(crate) delayed: Vec<Socket>,
+    /// Whether new multicast connections are held back, so that no subscriber can join them.
+    pub(crate) delays_multicasts: bool,
+    /// Every multicast connection that the gateway has opened.
+    pub(crate) multicasts: Vec<Socket>,
     /// The bytes that the client has received.
     pub(crate) received: Vec<u8>,
     pub(crate) is_closed: bool,
@@ -86,6 +90,8 @@ impl Rig {
             breaks: Vec::new(),
             stalled: None,
             delayed: Vec::new(),
+            delays_multicasts: false,
+            multicasts: Vec::new(),
             client_reads: true,
             received: Vec::new(),
             is_closed: false,
@@ -178,7 +184,7 @@ impl Rig {
         }
     }
 
-    fn send_as(&mut self, client: Socket, lines: &str) {
+    pub(crate) fn send_as(&mut self, client: Socket, lines: &str) {
         let mut bytes = Vec::new();
         for line in lines.split("; ") {
             put_command(&mut bytes, Vec::from_iter(line.split(' ').map(str::as_bytes)).into_iter());
@@ -367,10 +373,16 @@ impl Rig {
     fn connect(&mut self, socket: Socket, address: &str) {
         let members = configuration(3).members;
         let index = members.values().position(|it| it.client_address == address).unwrap();
-        let mut parser = RequestParser::default();
-        let first = parser.parse(self.gateway.unsent(socket), &limits()).unwrap();
-        let first = first.and_then(|parsed| Request::read(parsed.command));
-        let is_heartbeat = matches!(first, Some(Request::Status { .. }));
+        let (mut unsent, mut requests) = (self.gateway.unsent(socket), Vec::new());
+        while let Some(parsed) = RequestParser::default().parse(unsent, &limits()).unwrap() {
+            requests.push(Request::read(parsed.command));
+            unsent = &unsent[parsed.consumed..];
+        }
+        let is_heartbeat = matches!(requests.first(), Some(Some(Request::Status { .. })));
+        if matches!(requests.last(), Some(Some(Request::Multicast(_)))) {
+            self.multicasts.push(socket);
+            self.delayed.extend(self.delays_multicasts.then_some(socket));
+        }
         let profile = &mut self.cluster.nodes[index].data.profile;
         profile.node = id_of(index).0;
         profile.is_open = true;

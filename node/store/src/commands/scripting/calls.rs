@@ -219,6 +219,7 @@ impl<'a> Calls<'a> {
             ("wait", _) => reply.integer(0),
             ("waitaof", _) => Reply::Array(vec![Reply::Integer(0); 2]).write(reply),
             ("time", _) => {
+                self.outer.log().note_chance();
                 let ms =
                     self.outer.now_ms.saturating_add_signed(self.target.store().wall_offset_ms());
                 let parts = [(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()];

@@ -72,6 +72,9 @@ pub(super) fn run(
     };
     let mut calls = Calls::new(target, execution);
     let outcome = callee.code.run(&input, &mut calls);
+    if outcome.has_called_random {
+        execution.log().note_chance();
+    }
     if let Some(stop) = calls.into_failure() {
         return Err(stop);
     }
