@@ -324,6 +324,8 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
         multicasts::multicast_does_not_overtake_the_messages_before_a_join,
     LostMulticastStopsPosition:
         multicasts::messages_arrive_once_wherever_the_multicast_connection_breaks,
+    HeldCloseEndsSubscriber:
+        multicasts::subscriber_that_is_killed_while_it_waits_for_a_switch_does_not_resume,
     SlowSubscriberLeavesMulticast: multicasts::backlog_of_a_slow_subscriber_stays_on_the_node,
     HangUpVoidsPostponedChunk: neighbors::postponed_write_is_void_if_its_client_has_disconnected,
     ReadPauseIsNotATimeout: neighbors::bulk_load_after_a_long_script_survives_a_half_close,

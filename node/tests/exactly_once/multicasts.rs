@@ -144,6 +144,20 @@ fn subscriber_that_is_killed_with_its_multicast_connection_does_not_resume() {
 }
 
 #[test]
+pub(crate) fn subscriber_that_is_killed_while_it_waits_for_a_switch_does_not_resume() {
+    let Subscribers { mut rig, own, multicast } = Subscribers::new();
+    rig.delayed = vec![own, multicast];
+    rig.send("PING");
+    rig.step();
+    rig.kill(own);
+    rig.delayed = vec![multicast];
+    rig.step();
+    rig.delayed.clear();
+    rig.run_ticks(10);
+    assert!(rig.is_closed);
+}
+
+#[test]
 pub(crate) fn backlog_of_a_slow_subscriber_stays_on_the_node() {
     let (mut subscribers, payload) = (Subscribers::new(), "v".repeat(10_000));
     subscribers.rig.set_client_reads(false);

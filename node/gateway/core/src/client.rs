@@ -474,6 +474,9 @@ impl Client {
 
     /// Call this when the upstream connection has broken.
     pub(crate) fn on_upstream_lost(&mut self, shared: &mut Shared) {
+        if rule!(HeldCloseEndsSubscriber, self.holds_close()) {
+            return self.leave(shared);
+        }
         let Some(node) = self.close_upstream(shared) else { return };
         shared.sockets.report(Event::UpstreamLost);
         shared.nodes.note_reroutes();

@@ -40,5 +40,6 @@ rules::names! {
     OwnFrameWaitsForSwitch,
     MulticastFrameWaitsForSwitch,
     LostMulticastStopsPosition,
+    HeldCloseEndsSubscriber,
     SlowSubscriberLeavesMulticast,
 }

@@ -95,11 +95,17 @@ impl Client {
     }
 
     pub(crate) fn on_multicast_lost(&mut self, shared: &mut Shared) {
+        if self.holds_close() {
+            return self.leave(shared);
+        }
         let Some(membership) = self.membership_mut() else { return };
         membership.stage = Stage::Lost { at_tick: shared.nodes.current_tick() };
-        if frames(&std::mem::take(&mut membership.held)).any(|frame| frame == Frame::Close) {
-            self.leave(shared);
-        }
+        membership.held = Vec::new();
+    }
+
+    /// Whether the node has dismissed the client, with a frame that is waiting for the switch.
+    pub(super) fn holds_close(&self) -> bool {
+        self.membership().is_some_and(|it| frames(&it.held).any(|frame| frame == Frame::Close))
     }
 
     pub(super) fn has_lost_multicast(&self) -> bool {
