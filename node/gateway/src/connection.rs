@@ -6,6 +6,7 @@
 use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::sync::Arc;
 
+use gateway_core::{Queued, READ_BYTES_MAX};
 use mio::event::Event;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
@@ -13,12 +14,13 @@ use rustls::{ClientConfig, ClientConnection};
 use crate::listener::Stream;
 use crate::misconfiguration::NodeFull;
 
-/// Maximum size of a single read or write, so that a busy socket does not starve the others.
-const READ_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a single write, so that a busy socket does not starve the others.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of bytes encrypted at a time. The next bytes are encrypted only after the socket
 /// has accepted the previous ones, which bounds the TLS buffer.
 const ENCRYPTED_BYTES_MAX: usize = 32 << 10;
+/// A connection's kernel buffers are measured each time that it has transferred this many bytes.
+const MEASURED_BYTES: usize = 16 << 10;
 
 /// Read buffers that all connections share.
 pub(crate) struct Buffers {
@@ -38,6 +40,11 @@ pub(crate) struct Connection {
     input: Input,
     is_writable: bool,
     retransmission_count: u32,
+    /// The result of the last [`Connection::measure`], and the bytes transferred since.
+    queued: Queued,
+    unmeasured_bytes: usize,
+    /// The length of the last read, or of what the last write was offered.
+    last_transfer_bytes: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +65,9 @@ impl Connection {
             input: Input::Empty,
             is_writable: false,
             retransmission_count: 0,
+            queued: Queued::default(),
+            unmeasured_bytes: 0,
+            last_transfer_bytes: 0,
         }
     }
 
@@ -93,6 +103,33 @@ impl Connection {
         std::mem::replace(&mut self.retransmission_count, count) != count
     }
 
+    pub(crate) fn queued(&self) -> Queued {
+        self.queued
+    }
+
+    /// Whether the connection seems to be in the middle of a long transfer.
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.last_transfer_bytes >= READ_BYTES_MAX / 2
+    }
+
+    pub(crate) fn may_use_kernel_memory(&self) -> bool {
+        self.can_read() || self.queued != Queued::default()
+    }
+
+    pub(crate) fn has_transferred_much(&self) -> bool {
+        self.unmeasured_bytes >= MEASURED_BYTES
+    }
+
+    /// Updates [`Connection::queued`]. Returns true if it has changed.
+    pub(crate) fn measure(&mut self) -> bool {
+        let mut queued = crate::os::queued(&self.stream);
+        if queued.output_bytes > 0 && self.tls.as_ref().is_some_and(|tls| tls.wants_write()) {
+            queued.output_bytes += ENCRYPTED_BYTES_MAX;
+        }
+        self.unmeasured_bytes = 0;
+        std::mem::replace(&mut self.queued, queued) != queued
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         self.input == Input::Ended
     }
@@ -125,6 +162,8 @@ impl Connection {
         if count < READ_BYTES_MAX && self.input == Input::Arrived {
             self.input = Input::Empty;
         }
+        self.unmeasured_bytes += count;
+        self.last_transfer_bytes = count;
         let mut received = &buffers.received[..count];
         let Some(tls) = &mut self.tls else { return Ok(Some(received)) };
         if tls.is_handshaking() && received.strip_prefix(b"-").is_some_and(NodeFull::is_in) {
@@ -147,6 +186,7 @@ impl Connection {
     /// 0).
     pub(crate) fn write(&mut self, unsent: &[u8]) -> io::Result<usize> {
         let first = |count: usize| &unsent[..unsent.len().min(count)];
+        self.last_transfer_bytes = unsent.len();
         let mut encrypted_count = 0;
         let result = match &mut self.tls {
             None => self.stream.write(first(WRITE_BYTES_MAX)),
@@ -158,6 +198,7 @@ impl Connection {
             }
         };
         self.is_writable = result.is_ok();
+        self.unmeasured_bytes += result.as_ref().unwrap_or(&MEASURED_BYTES);
         match result {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(encrypted_count),
             Err(error) => {

@@ -1,11 +1,12 @@
 //! The single-threaded event loop that moves bytes between the sockets and the [`Gateway`].
 //!
-//! Each iteration services every ready socket once, with one bounded read and one bounded write. If
-//! a read produces output for other sockets, it is written immediately. Timer ticks run only
-//! between iterations, so even a busy gateway reads a heartbeat reply before the next tick. Load on
+//! Each iteration services ready sockets (`turns.rs`), with one bounded read and one bounded write
+//! each. If a read produces requests or replies for other sockets, they are written immediately.
+//! Timer ticks run only between iterations, and each iteration reads the heartbeat replies. Load on
 //! the gateway therefore never makes a node look unresponsive.
 
-use std::collections::VecDeque;
+mod lifecycle;
+
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
@@ -23,6 +24,7 @@ use rustc_hash::FxHashMap;
 
 use crate::connection::{Buffers, Connection};
 use crate::listener::{Listener, Stream};
+use crate::memory::{self, Trimmer};
 use crate::misconfiguration::{Misconfiguration, OwnAddress};
 use crate::new_upstreams::NewUpstreams;
 use crate::options::{Options, Update};
@@ -30,6 +32,7 @@ use crate::os;
 use crate::report::Report;
 use crate::resolver::Resolver;
 use crate::spare_upstreams::SpareUpstreams;
+use crate::turns::Turns;
 
 const RELEASE: [&str; 3] = [
     env!("CARGO_PKG_VERSION_MAJOR"),
@@ -38,17 +41,11 @@ const RELEASE: [&str; 3] = [
 ];
 const LISTENER: Token = Token(usize::MAX);
 const EVENTS_MAX: usize = 32 << 10;
-/// Maximum number of clients accepted per iteration.
-const ACCEPTS_MAX: usize = 64;
 /// File descriptors reserved for shared and multicast connections, heartbeats, rejected clients,
 /// HTTP and DNS.
 const RESERVED_FILES: usize = SHARED_UPSTREAMS_MAX + MULTICASTS_MAX + 120;
 /// The part of [`RESERVED_FILES`] that commands such as `CLIENT LIST` can use at the client limit.
 const BROADCAST_FILES: usize = 32;
-/// Number of connections that the gateway accepts beyond its client limit, just to send them an
-/// error.
-const REJECTED_MAX: usize = 32;
-const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// Timeout for connecting to a node, and the interval between liveness checks of that connection.
 const CHECK_TICKS: u64 = 20;
 /// A [`Peer::Closed`] is removed once its replies are delivered and the client has sent nothing for
@@ -78,7 +75,7 @@ pub(crate) struct EventLoop {
     has_new_clients: bool,
     entries: FxHashMap<Socket, Entry>,
     /// The sockets that are waiting to be serviced.
-    queue: VecDeque<Socket>,
+    turns: Turns,
     /// Heartbeat connections that are waiting for DNS, with their `host:port`.
     unresolved: FxHashMap<Socket, String>,
     resolver: Resolver,
@@ -86,6 +83,7 @@ pub(crate) struct EventLoop {
     spare_upstreams: SpareUpstreams,
     tls: Option<Arc<rustls::ClientConfig>>,
     buffers: Buffers,
+    trimmer: Trimmer,
     /// Number of client entries, open or closed (everything except [`Peer::Node`]).
     client_count: usize,
     client_count_max: usize,
@@ -148,16 +146,18 @@ impl EventLoop {
             may_accept: false,
             has_new_clients: false,
             entries: FxHashMap::default(),
-            queue: VecDeque::new(),
+            turns: Turns::default(),
             unresolved: FxHashMap::default(),
             resolver: Resolver::new(options.routes),
             new_upstreams: NewUpstreams::default(),
             spare_upstreams: SpareUpstreams::default(),
             tls: options.tls,
             buffers: Buffers::default(),
+            trimmer: Trimmer::new(options.memory_bytes_max, options.trim_memory),
             client_count: 0,
             // Each client needs a second file descriptor for its upstream connection.
-            client_count_max: os::raise_file_limit().saturating_sub(RESERVED_FILES) / 2,
+            client_count_max: (os::raise_file_limit().saturating_sub(RESERVED_FILES) / 2)
+                .min(memory::client_count_max(options.memory_bytes_max)),
             started_at: Instant::now(),
             now_us: 0,
             tick: 0,
@@ -229,7 +229,7 @@ impl EventLoop {
                 self.process_outputs();
             }
             let has_work =
-                self.has_new_clients || !self.queue.is_empty() || self.gateway.needs_flush();
+                self.has_new_clients || !self.turns.is_empty() || self.gateway.needs_flush();
             self.wait(events, if has_work { 0 } else { end_us - self.now_us });
             if self.has_new_clients {
                 self.has_new_clients = false;
@@ -237,8 +237,10 @@ impl EventLoop {
                     self.has_new_clients |= self.accept_some(index);
                 }
             }
-            for _ in 0..self.queue.len() {
-                let socket = self.queue.pop_front().expect("only this loop shortens the queue");
+            let (mut iteration, started_at) =
+                (self.turns.begin_iteration(self.now_us), self.started_at);
+            let read_clock = || started_at.elapsed().as_micros() as u64;
+            while let Some(socket) = self.turns.take_next(&mut iteration, read_clock) {
                 self.service_socket(socket);
             }
             self.process_outputs();
@@ -269,6 +271,8 @@ impl EventLoop {
             }
             if event.is_error() && !will_read && matches!(entry.peer, Peer::Client) {
                 self.fail(socket, &ErrorKind::ConnectionReset.into());
+            } else if entry.connection.can_read() && (!will_read || entry.is_queued) {
+                self.measure(socket);
             }
             self.enqueue(socket);
         }
@@ -282,6 +286,9 @@ impl EventLoop {
         }
         for socket in self.sockets_where(|entry| entry.check_at_tick <= self.tick) {
             self.check(socket);
+        }
+        for socket in self.sockets_where(|entry| entry.connection.may_use_kernel_memory()) {
+            self.measure(socket);
         }
         self.report.note_durations(self.gateway.durations_us());
         self.gateway.tick(self.now_us);
@@ -297,73 +304,6 @@ impl EventLoop {
     fn sockets_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Socket> {
         let wanted = self.entries.iter().filter(|(_, entry)| is_wanted(entry));
         wanted.map(|(socket, _)| *socket).collect()
-    }
-
-    /// Periodic check of one socket. Removes a closed client once its replies are delivered, and
-    /// fails a connection to a node if it has gone dead. Heartbeats detect only dead nodes, but a
-    /// firewall can also drop a single connection.
-    fn check(&mut self, socket: Socket) {
-        let Some(entry) = self.entries.get_mut(&socket) else { return };
-        entry.check_at_tick = self.tick + CHECK_TICKS;
-        let stream = entry.connection.stream();
-        match entry.peer {
-            Peer::Closed { at_tick }
-                if self.tick < at_tick + CLOSED_TICKS_MAX && os::has_undelivered(stream) => {}
-            Peer::Closed { .. } => self.remove(socket),
-            Peer::Node { .. } if os::is_connecting(stream) || os::loses_all_packets(stream) => {
-                self.fail(socket, &io::Error::other("the host is not responding"));
-            }
-            // The connection is established, so stop counting it against the limit on connection
-            // attempts. We cannot rely on its first reply for that, because the reply may never be
-            // read if the client is not reading.
-            Peer::Node { .. } => self.new_upstreams.forget(socket),
-            Peer::Client => {}
-        }
-    }
-
-    /// Accepts a batch of clients. Returns true if the next iteration should accept more.
-    fn accept_some(&mut self, listener_index: usize) -> bool {
-        for _ in 0..ACCEPTS_MAX {
-            if !self.may_accept
-                || self.report.is_starting()
-                || self.client_count >= self.client_count_max + REJECTED_MAX
-            {
-                return false;
-            }
-            match self.listeners[listener_index].accept() {
-                Ok(stream) => self.admit(stream),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
-                Err(error) => {
-                    self.report.accept_failed(&error);
-                    return false;
-                }
-            }
-        }
-        true
-    }
-
-    fn admit(&mut self, stream: Stream) {
-        self.report.client_accepted();
-        let socket = match stream.peer_address() {
-            Some(address) => self.gateway.accept_from(address),
-            None => self.gateway.accept(),
-        };
-        let mut connection = Connection::new(stream);
-        if self.client_count + self.spare_upstreams.count() >= self.client_count_max {
-            self.spare_upstreams.close_all();
-        }
-        if self.client_count >= self.client_count_max {
-            let _ = connection.write(TOO_MANY_CLIENTS);
-            self.report.client_rejected(self.client_count_max);
-            self.gateway.on_eof(self.now_us, socket);
-        }
-        match self.add(socket, connection, Peer::Client) {
-            Ok(()) => self.client_count += 1,
-            Err(error) => {
-                self.report.accept_failed(&error);
-                self.fail(socket, &error);
-            }
-        }
     }
 
     fn connect(&mut self, socket: Socket, address: String) {
@@ -429,7 +369,9 @@ impl EventLoop {
             || entry.connection.can_write(self.gateway.unsent(socket))
         {
             entry.is_queued = true;
-            self.queue.push_back(socket);
+            let is_bulk = (entry.connection.is_streaming() && !self.gateway.is_heartbeat(socket))
+                || self.gateway.carries_only_messages(socket);
+            self.turns.add(socket, is_bulk);
         }
     }
 
@@ -470,10 +412,22 @@ impl EventLoop {
                 Err(error) => self.fail(socket, &error),
             }
         }
+        if self.entries.get(&socket).is_some_and(|it| it.connection.has_transferred_much()) {
+            self.measure(socket);
+        }
         self.enqueue(socket);
     }
 
+    /// Tells the gateway how much memory the socket uses in the kernel.
+    fn measure(&mut self, socket: Socket) {
+        let Some(Entry { connection, .. }) = self.entries.get_mut(&socket) else { return };
+        if connection.measure() {
+            self.gateway.on_queued(socket, connection.queued());
+        }
+    }
+
     fn process_outputs(&mut self) {
+        self.trimmer.note_allocated(self.gateway.allocated_bytes());
         while let Some(output) = self.gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => match self.gateway.is_heartbeat(socket) {
@@ -482,6 +436,9 @@ impl EventLoop {
                         self.new_upstreams.add(socket, address, self.gateway.is_urgent(socket))
                     }
                 },
+                Output::Write(socket) if self.gateway.carries_only_messages(socket) => {
+                    self.enqueue(socket);
+                }
                 Output::Write(socket) => self.write(socket),
                 Output::Read(socket) => self.enqueue(socket),
                 Output::Close(socket) => self.close(socket),
@@ -500,40 +457,6 @@ impl EventLoop {
             self.gateway.on_refusal(socket);
         }
         self.gateway.on_error(self.now_us, socket, &certificate::explain_io(error));
-    }
-
-    fn close(&mut self, socket: Socket) {
-        self.unresolved.remove(&socket);
-        self.new_upstreams.forget(socket);
-        let Some(entry) = self.entries.get_mut(&socket) else { return };
-        let may_send_more = matches!(entry.peer, Peer::Client) && !entry.connection.has_ended();
-        if !may_send_more || entry.connection.stream().shutdown_write().is_err() {
-            return self.remove(socket);
-        }
-        entry.peer = Peer::Closed { at_tick: self.tick };
-        entry.check_at_tick = self.tick + QUIET_TICKS;
-        self.enqueue(socket);
-    }
-
-    fn release(&mut self, socket: Socket) {
-        if let Some(Entry { connection, peer: Peer::Node { address }, .. }) =
-            self.entries.remove(&socket)
-            && self
-                .poll
-                .registry()
-                .deregister(&mut SourceFd(&connection.stream().as_raw_fd()))
-                .is_ok()
-        {
-            self.spare_upstreams.add(address, connection, self.tick);
-        }
-    }
-
-    fn remove(&mut self, socket: Socket) {
-        if let Some(Entry { peer: Peer::Client | Peer::Closed { .. }, .. }) =
-            self.entries.remove(&socket)
-        {
-            self.client_count -= 1;
-        }
     }
 }
 

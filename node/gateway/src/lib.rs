@@ -8,6 +8,7 @@ mod connection;
 mod endpoints;
 mod event_loop;
 mod listener;
+mod memory;
 mod metrics;
 mod misconfiguration;
 mod new_upstreams;
@@ -17,6 +18,7 @@ mod report;
 mod resolver;
 mod running;
 mod spare_upstreams;
+mod turns;
 
 pub use endpoints::Endpoints;
 pub use listener::listen_at_path;

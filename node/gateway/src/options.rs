@@ -24,8 +24,10 @@ pub struct Options {
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// How long a client may wait for a node to become available before the gateway closes it.
     pub hold: Duration,
-    /// Combined memory limit for all clients' buffered commands and replies.
+    /// Combined memory limit for all clients' buffers. The process uses up to twice as much.
     pub memory_bytes_max: usize,
+    /// Returns the free memory of the process's allocator to the kernel.
+    pub trim_memory: fn(),
     /// The name of the cluster, for the metrics. Only an installed gateway knows it.
     pub cluster_name: Option<String>,
 }
@@ -43,6 +45,7 @@ impl Options {
             tls: None,
             hold,
             memory_bytes_max: 1 << 30,
+            trim_memory: crate::memory::trim_system_allocator,
             cluster_name: None,
         }
     }

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
+use gateway_core::Queued;
 use mio::net::TcpStream;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
@@ -13,6 +14,9 @@ use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 const BACKLOG: i32 = 65_535;
 /// Maximum number of unsent bytes that the kernel buffers per socket. The default is up to 4 MiB.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
+/// The kernel's receive buffer for a client, which is its initial size. The kernel would grow it to
+/// several MiB, and clients could then fill all these buffers before the gateway can count them.
+const CLIENT_INPUT_BYTES: usize = 128 << 10;
 /// Idle time before the kernel sends keepalive probes.
 const UPSTREAM_IDLE: Duration = Duration::from_secs(10);
 const CLIENT_IDLE: Duration = Duration::from_secs(60);
@@ -27,6 +31,8 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_reuse_address(true)?;
     configure(&socket, CLIENT_IDLE)?;
+    // The kernel doubles the requested size.
+    socket.set_recv_buffer_size(CLIENT_INPUT_BYTES / 2)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
@@ -88,6 +94,17 @@ fn tcp_info(stream: &impl AsRawFd) -> [u8; TCP_INFO_BYTES] {
         libc::getsockopt(fd, libc::SOL_TCP, libc::TCP_INFO, fields.as_mut_ptr().cast(), &mut size)
     };
     fields
+}
+
+/// Returns the memory of the socket's kernel buffers, which a cgroup charges to this process.
+#[expect(unsafe_code, reason = "no socket library has a function for `SO_MEMINFO`")]
+pub(crate) fn queued(stream: &impl AsRawFd) -> Queued {
+    let (fd, mut fields) = (stream.as_raw_fd(), [0_u32; 6]);
+    let (pointer, mut size) = (fields.as_mut_ptr().cast(), size_of_val(&fields) as u32);
+    // SAFETY: the kernel writes at most `size` bytes, which are the first of its statistics.
+    unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, pointer, &mut size) };
+    let [received, _, unix_sent, _, _, tcp_sent] = fields.map(|bytes| bytes as usize);
+    Queued { input_bytes: received, output_bytes: unix_sent.max(tcp_sent) }
 }
 
 /// Whether a connection to `address` would reach the listener bound to `own`.

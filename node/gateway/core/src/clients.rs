@@ -1,14 +1,18 @@
-//! The gateway's table of clients, and their total memory usage.
+//! The gateway's table of clients, and the limit on their total memory usage.
 
 use rustc_hash::FxHashMap;
 
 use crate::client::{Client, Shared};
+use crate::events::Reason;
 use crate::sockets::Socket;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Clients {
     by_socket: FxHashMap<Socket, CountedClient>,
     memory_bytes: usize,
+    pub(crate) memory_bytes_max: usize,
+    /// The sum of all increases of `memory_bytes`.
+    pub(crate) allocated_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -19,6 +23,11 @@ struct CountedClient {
 }
 
 impl Clients {
+    pub(crate) fn new(memory_bytes_max: usize) -> Clients {
+        let by_socket = FxHashMap::default();
+        Clients { by_socket, memory_bytes: 0, memory_bytes_max, allocated_bytes: 0 }
+    }
+
     pub(crate) fn add(&mut self, socket: Socket, now_us: u64) {
         let client = Client::new(socket, now_us);
         self.by_socket.insert(socket, CountedClient { client, bytes: 0 });
@@ -38,8 +47,30 @@ impl Clients {
         self.by_socket.values().map(|counted| &counted.client)
     }
 
-    /// Applies `change` to a client, advances it, and updates the memory accounting.
+    /// Applies `change` to a client and advances it. If the clients then use too much memory, closes
+    /// the largest ones. That cannot wait, because one message or one failed node can make
+    /// thousands of clients grow in a single call to the gateway.
     pub(crate) fn change(
+        &mut self,
+        socket: Socket,
+        shared: &mut Shared,
+        change: impl FnOnce(&mut Client, &mut Shared),
+    ) {
+        self.change_and_count(socket, shared, change);
+        while self.memory_bytes > self.memory_bytes_max
+            && let Some((_, largest)) = self.largest()
+        {
+            self.evict(largest, shared);
+        }
+    }
+
+    /// Closes a client and drops its replies, to free its memory.
+    pub(crate) fn evict(&mut self, socket: Socket, shared: &mut Shared) {
+        shared.sockets.close(socket);
+        self.change_and_count(socket, shared, |it, shared| it.close(Some(Reason::Memory), shared));
+    }
+
+    fn change_and_count(
         &mut self,
         socket: Socket,
         shared: &mut Shared,
@@ -49,8 +80,9 @@ impl Clients {
         change(client, shared);
         self.memory_bytes -= *bytes;
         if client.advance(shared) {
-            *bytes = client.memory_bytes(&shared.sockets);
+            let previous_bytes = std::mem::replace(bytes, client.memory_bytes(&shared.sockets));
             self.memory_bytes += *bytes;
+            self.allocated_bytes += bytes.saturating_sub(previous_bytes) as u64;
         } else {
             self.by_socket.remove(&socket);
         }

@@ -14,7 +14,7 @@ use crate::multicasts::Multicasts;
 use crate::nodes::Nodes;
 use crate::sessions::Sessions;
 use crate::shared_upstreams::SharedUpstreams;
-use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
+use crate::sockets::{Buffer, Output, Queued, Role, Socket, Sockets};
 
 /// Maximum length of a heartbeat reply. A server that sends more is not a node.
 const STATUS_BYTES_MAX: usize = 1 << 20;
@@ -28,8 +28,8 @@ pub struct Settings {
     pub seeds: Vec<String>,
     /// How long a client may wait for a node to become available before the gateway closes it.
     pub hold_us: u64,
-    /// Memory limit for all clients' buffered commands and replies. When it is exceeded, the client
-    /// that uses the most memory is closed.
+    /// Memory limit for all clients' buffers, including those in the kernel. When it is exceeded, the
+    /// client that uses the most memory is closed.
     pub memory_bytes_max: usize,
     /// An unguessable random number, generated at every startup. Session ids count up from it.
     pub secret: u128,
@@ -68,7 +68,6 @@ pub struct Gateway {
     clients: Clients,
     shared_upstreams: SharedUpstreams,
     multicasts: Multicasts,
-    memory_bytes_max: usize,
 }
 
 impl Gateway {
@@ -88,8 +87,8 @@ impl Gateway {
             durations_us: Vec::new(),
             shared_count: 0,
         };
-        let (clients, shared_upstreams, multicasts) = Default::default();
-        Gateway { shared, clients, shared_upstreams, multicasts, memory_bytes_max }
+        let (shared_upstreams, multicasts) = Default::default();
+        Gateway { shared, clients: Clients::new(memory_bytes_max), shared_upstreams, multicasts }
     }
 
     pub fn tick(&mut self, now_us: u64) {
@@ -207,6 +206,14 @@ impl Gateway {
         }
     }
 
+    /// Whether this socket carries only Pub/Sub messages, so that no request is waiting for it.
+    pub fn carries_only_messages(&self, socket: Socket) -> bool {
+        match self.owner(socket) {
+            Some(client) => self.clients.get(client).is_some_and(Client::only_listens),
+            None => matches!(self.shared.sockets.role(socket), Some(Role::Multicast)),
+        }
+    }
+
     pub fn may_read(&self, socket: Socket) -> bool {
         self.shared.sockets.may_read(socket)
     }
@@ -282,7 +289,7 @@ impl Gateway {
             shared.nodes.on_frame(socket, frame, &mut shared.sockets);
         });
         let Shared { nodes, sockets, .. } = &mut self.shared;
-        if result.is_err() || sockets.memory_bytes(socket) > STATUS_BYTES_MAX {
+        if result.is_err() || sockets.buffered_bytes(socket) > STATUS_BYTES_MAX {
             nodes.disconnect(socket, Condition::Rejects(InvalidFrame.to_string()), sockets);
         }
         if nodes.suspect_deposed_leader(sockets) {
@@ -353,19 +360,34 @@ impl Gateway {
     /// Call this after writing the first `count` bytes of [`Gateway::unsent`] to the socket.
     pub fn on_sent(&mut self, socket: Socket, count: usize) {
         self.shared.sockets.consume_sent(socket, count);
-        match self.shared.sockets.role(socket) {
-            Some(Role::Client) => self.change(socket, |_, _| {}),
-            Some(Role::Upstream { client }) => self.change(client, |_, _| {}),
-            Some(
-                Role::PreviousUpstream { .. }
-                | Role::Broadcast { .. }
-                | Role::IdleBroadcast
-                | Role::SharedUpstream
-                | Role::Multicast
-                | Role::Heartbeat,
-            )
-            | None => {}
+        self.advance_owner(socket);
+    }
+
+    /// Call this when the memory that a socket uses outside the gateway has changed. It counts
+    /// against the memory limit. A client that has such output is closed only if it is evicted.
+    pub fn on_queued(&mut self, socket: Socket, queued: Queued) {
+        self.shared.sockets.set_queued(socket, queued);
+        self.advance_owner(socket);
+    }
+
+    fn advance_owner(&mut self, socket: Socket) {
+        if let Some(client) = self.owner(socket) {
+            self.change(client, |_, _| {});
         }
+    }
+
+    /// Returns the client that has this socket as its own or as its upstream connection.
+    fn owner(&self, socket: Socket) -> Option<Socket> {
+        match self.shared.sockets.role(socket)? {
+            Role::Client => Some(socket),
+            Role::Upstream { client } => Some(client),
+            _ => None,
+        }
+    }
+
+    /// Returns the sum of all increases of the clients' memory usage since startup.
+    pub fn allocated_bytes(&self) -> u64 {
+        self.clients.allocated_bytes
     }
 
     pub fn next_output(&mut self) -> Option<Output> {
@@ -443,13 +465,12 @@ impl Gateway {
     }
 
     fn limit_memory(&mut self) {
-        self.shared.has_spare_memory = self.memory_bytes() < self.memory_bytes_max / 2;
-        while self.memory_bytes() > self.memory_bytes_max
+        self.shared.has_spare_memory = self.memory_bytes() < self.clients.memory_bytes_max / 2;
+        while self.memory_bytes() > self.clients.memory_bytes_max
             && let Some((_, socket)) = self.clients.largest().max(self.shared_upstreams.largest())
         {
-            self.shared.sockets.close(socket);
             self.shared_upstreams.close(socket, &mut self.clients, &mut self.shared);
-            self.change(socket, |client, shared| client.close(Some(Reason::Memory), shared));
+            self.clients.evict(socket, &mut self.shared);
         }
     }
 }

@@ -61,4 +61,4 @@ pub use resp::gateway::{Frame, Introduction, Request};
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use shared_upstreams::SHARED_UPSTREAMS_MAX;
-pub use sockets::{Output, Socket};
+pub use sockets::{Output, Queued, READ_BYTES_MAX, Socket};

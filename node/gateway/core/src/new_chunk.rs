@@ -3,8 +3,9 @@
 
 use bytes::BytesMut;
 use resp::Command;
-use resp::gateway::{Chunk, Request, put_command};
+use resp::gateway::{Chunk, Request};
 
+use crate::sockets::put_command;
 use crate::state::Effect;
 
 /// The request type used to send a chunk of commands.
@@ -63,5 +64,5 @@ pub(crate) fn put<'a>(
     }
     let Some(first) = first else { return Request::Blocks(chunk).put(out) };
     Request::Chunk(chunk).put(out);
-    put_command(out, first.words());
+    put_command(out, first);
 }

@@ -110,6 +110,12 @@ impl Requests {
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.pending_bytes + self.parser.released_bytes()
+        // An incomplete command counts twice, because it is copied as soon as it is complete.
+        let incomplete_bytes = match self.parser.memory_bytes() {
+            ..=PARSER_BYTES_KEPT => self.parser.released_bytes(),
+            bytes => bytes.max(2 * self.parser.released_bytes()),
+        };
+        let extra_capacity = self.pending.capacity().saturating_sub(CAPACITY_KEPT);
+        self.pending_bytes + incomplete_bytes + extra_capacity * size_of::<Pending>()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use bytes::{Buf, BytesMut};
+use resp::Command;
 use rustc_hash::FxHashMap;
 
 use crate::events::Event;
@@ -11,8 +12,13 @@ use crate::events::Event;
 /// An empty buffer keeps its allocation if it held at most this many bytes.
 const KEPT_BYTES: usize = 2 << 10;
 
-/// Maximum room for a frame that has not arrived yet. The memory limit counts only received bytes.
-const RESERVED_BYTES_MAX: usize = 2 << 20;
+/// A frame gets this much room as soon as it starts to arrive. Beyond that, its room grows with the
+/// bytes that have arrived.
+const RESERVED_BYTES: usize = 2 << 20;
+/// The caller reads at most this many bytes from a socket at a time. TLS may add the rest of a record.
+pub const READ_BYTES_MAX: usize = 64 << 10;
+/// A buffer up to this length grows by doubling.
+const DOUBLED_BYTES_MAX: usize = 64 << 10;
 
 /// Identifies a connection to a client or a node. A gateway never reuses an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,6 +41,15 @@ pub enum Output {
     /// [`Request::Release`](resp::gateway::Request::Release).
     Release(Socket),
     Event(Event),
+}
+
+/// The memory that a socket uses outside the [`Gateway`](crate::Gateway): in the kernel and in TLS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Queued {
+    /// Memory for the input that has not been read.
+    pub input_bytes: usize,
+    /// Memory for the output that the peer has not acknowledged.
+    pub output_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -99,6 +114,34 @@ impl Buffer {
             self.remove(read(&self.bytes));
         }
     }
+
+    /// Returns the size of the allocation. Unused capacity counts, because the allocator reuses
+    /// pages that are already resident.
+    fn memory_bytes(&self) -> usize {
+        let bytes = self.bytes.capacity() + self.removed_bytes;
+        if bytes <= 2 * KEPT_BYTES { self.bytes.len() } else { bytes }
+    }
+}
+
+/// Makes room for `count` more bytes. A long buffer does not double, because its unused capacity
+/// counts against the memory limit.
+pub(crate) fn reserve(out: &mut BytesMut, count: usize) {
+    let needed = out.len() + count;
+    if needed > out.capacity().max(DOUBLED_BYTES_MAX) {
+        reallocate(out, needed + (out.len() / 2).max(needed / 16));
+    }
+}
+
+fn reallocate(bytes: &mut BytesMut, capacity: usize) {
+    let previous = std::mem::replace(bytes, BytesMut::with_capacity(capacity));
+    bytes.extend_from_slice(&previous);
+}
+
+/// Appends a command as RESP.
+pub(crate) fn put_command(out: &mut BytesMut, command: Command<'_>) {
+    // A short word takes up to three bytes more than in `encoded`.
+    reserve(out, command.encoded().len() + 3 * command.len());
+    resp::gateway::put_command(out, command.words());
 }
 
 #[derive(Debug)]
@@ -109,6 +152,7 @@ struct Connection {
     unsent: Buffer,
     /// The start of an incomplete request or frame.
     unread: Buffer,
+    queued: Queued,
     may_read: bool,
 }
 
@@ -132,9 +176,9 @@ impl Sockets {
     pub(crate) fn add(&mut self, role: Role) -> Socket {
         self.descriptors += role.descriptors();
         let socket = self.new_id();
-        let (unsent, unread) = Default::default();
+        let (address, unsent, unread, queued) = Default::default();
         self.open
-            .insert(socket, Connection { role, address: None, unsent, unread, may_read: true });
+            .insert(socket, Connection { role, address, unsent, unread, queued, may_read: true });
         socket
     }
 
@@ -197,7 +241,18 @@ impl Sockets {
     }
 
     pub(crate) fn send(&mut self, socket: Socket, bytes: &[u8]) {
-        self.write(socket, |out| out.extend_from_slice(bytes));
+        self.write(socket, |out| {
+            // Subscribers get the same bytes. If their buffers had equal capacities, a single
+            // message would make the gateway copy all of them.
+            let needed = out.len() + bytes.len();
+            if (out.capacity().max(KEPT_BYTES) + 1..=DOUBLED_BYTES_MAX).contains(&needed)
+                && !out.is_empty()
+            {
+                reallocate(out, needed * (48 + (socket.0 % 31) as usize) / 32);
+            }
+            reserve(out, bytes.len());
+            out.extend_from_slice(bytes);
+        });
     }
 
     pub(crate) fn unsent(&self, socket: Socket) -> &[u8] {
@@ -216,14 +271,31 @@ impl Sockets {
         }
     }
 
-    /// Allocates room for the frame whose start is buffered, so that a long reply is not copied each
-    /// time that its buffer grows.
+    /// Allocates room for the frame whose start is buffered and for one more read, so that a long
+    /// reply is not copied each time that its buffer grows.
     pub(crate) fn reserve_for_frame(&mut self, socket: Socket) {
         let Some(Connection { unread, .. }) = self.open.get_mut(&socket) else { return };
-        if let Some(frame_bytes) = resp::gateway::frame_bytes(&unread.bytes) {
-            let wanted_bytes = frame_bytes.min(RESERVED_BYTES_MAX);
-            unread.bytes.reserve(wanted_bytes.saturating_sub(unread.bytes.len()));
+        let (len, capacity) = (unread.bytes.len(), unread.bytes.capacity());
+        if let Some(frame_bytes) = resp::gateway::frame_bytes(&unread.bytes)
+            && frame_bytes > capacity.max(DOUBLED_BYTES_MAX)
+            && capacity < len + 2 * READ_BYTES_MAX
+        {
+            let wanted_bytes = frame_bytes.min(RESERVED_BYTES.max(4 * len));
+            reallocate(&mut unread.bytes, wanted_bytes + 2 * READ_BYTES_MAX);
+            unread.removed_bytes = 0;
         }
+    }
+
+    pub(crate) fn set_queued(&mut self, socket: Socket, queued: Queued) {
+        if let Some(connection) = self.open.get_mut(&socket) {
+            connection.queued = queued;
+        }
+    }
+
+    /// Whether all output has left the gateway, and none is known to wait in the kernel.
+    pub(crate) fn is_flushed(&self, socket: Socket) -> bool {
+        let connection = self.open.get(&socket);
+        connection.is_none_or(|it| it.unsent.bytes.is_empty() && it.queued.output_bytes == 0)
     }
 
     pub(crate) fn may_read(&self, socket: Socket) -> bool {
@@ -238,8 +310,14 @@ impl Sockets {
         connection.may_read = may_read;
     }
 
-    pub(crate) fn memory_bytes(&self, socket: Socket) -> usize {
+    pub(crate) fn buffered_bytes(&self, socket: Socket) -> usize {
         self.open.get(&socket).map_or(0, |it| it.unsent.bytes.len() + it.unread.bytes.len())
+    }
+
+    pub(crate) fn memory_bytes(&self, socket: Socket) -> usize {
+        self.open.get(&socket).map_or(0, |Connection { unsent, unread, queued, .. }| {
+            unsent.memory_bytes() + unread.memory_bytes() + queued.input_bytes + queued.output_bytes
+        })
     }
 
     pub(crate) fn report(&mut self, event: Event) {

@@ -4,13 +4,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use resp::Command;
-use resp::gateway::{Frame, Request, SessionId, put_command};
+use resp::gateway::{Frame, Request, SessionId};
 use rules::rule;
 
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
-use crate::sockets::{Socket, Sockets};
+use crate::sockets::{Socket, Sockets, put_command};
 use crate::state::{Mode, State};
+
+/// The capacity of [`Upstream::awaited`] that an idle connection retains.
+const AWAITED_KEPT: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Upstream {
@@ -122,7 +125,7 @@ impl Upstream {
     }
 
     pub(crate) fn send(&mut self, command: Command<'_>, awaited: Awaited, sockets: &mut Sockets) {
-        sockets.write(self.socket, |out| put_command(out, command.words()));
+        sockets.write(self.socket, |out| put_command(out, command));
         self.awaited.push_back(awaited);
     }
 
@@ -134,6 +137,13 @@ impl Upstream {
     ) {
         sockets.write(self.socket, |out| request.put(out));
         self.awaited.extend(awaited);
+    }
+
+    /// Frees the memory that a long pipeline has left behind.
+    pub(crate) fn shrink(&mut self) {
+        if self.awaited.is_empty() {
+            self.awaited.shrink_to(AWAITED_KEPT);
+        }
     }
 
     /// Tells the node how long the client has been connected. Nodes show ages in whole seconds.
@@ -148,7 +158,7 @@ impl Upstream {
         let is_idle = self.input_tick.is_some()
             && self.awaited.is_empty()
             && self.membership.is_none()
-            && sockets.memory_bytes(self.socket) == 0;
+            && sockets.buffered_bytes(self.socket) == 0;
         if is_idle && nodes.has_roster(self.node) {
             sockets.release(self.socket);
         }

@@ -9,7 +9,7 @@ use rules::rule;
 use super::{Client, PAUSE_BYTES, Phase, Shared};
 use crate::nodes::Nodes;
 use crate::sockets::Socket;
-use crate::upstream::{Group, Membership, Stage};
+use crate::upstream::{Group, Membership, Stage, Upstream};
 
 /// After its multicast connection breaks, a subscriber is rerouted at the second next tick.
 /// `CLIENT KILL` may have closed both of its connections, and then it must not survive.
@@ -31,6 +31,11 @@ impl Client {
         self.membership().is_some_and(|it| it.multicast == multicast)
     }
 
+    /// Whether the client is a subscriber that waits for no reply.
+    pub(crate) fn only_listens(&self) -> bool {
+        self.requests.is_empty() && self.state.expects_only_messages()
+    }
+
     /// Returns the subscriber's group if it should join a multicast connection: it is receiving
     /// messages, keeps up with them, and expects nothing else.
     pub(crate) fn multicast_group(&self, shared: &Shared) -> Option<Group> {
@@ -38,9 +43,8 @@ impl Client {
         let should_join = upstream.message_tick? + 1 >= shared.nodes.current_tick()
             && upstream.membership.is_none()
             && upstream.awaited.is_empty()
-            && self.requests.is_empty()
             && self.phase == Phase::Open
-            && self.state.expects_only_messages()
+            && self.only_listens()
             && shared.sockets.unsent(self.socket).len() < BACKLOG_BYTES_MAX / 2
             && shared.nodes.has_roster(upstream.node);
         should_join.then(|| Group { node: upstream.node, mode: self.state.mode() })
@@ -56,7 +60,8 @@ impl Client {
     /// Handles a frame from the client's own upstream connection.
     pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
         let Some(membership) = self.membership_mut() else {
-            return self.handle_frame(frame, shared);
+            self.handle_frame(frame, shared);
+            return self.upstream.iter_mut().for_each(Upstream::shrink);
         };
         match (membership.stage, &frame) {
             (Stage::Joining, Frame::Switch) => {
@@ -125,7 +130,7 @@ impl Client {
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        self.membership().map_or(0, |membership| membership.held.len())
+        self.membership().map_or(0, |membership| membership.held.capacity())
     }
 
     /// Moves a subscriber that falls behind back to its own connection, which the gateway can
