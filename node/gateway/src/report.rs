@@ -219,8 +219,8 @@ impl Report {
 
     pub(crate) fn client_rejected(&mut self, count_max: usize) {
         let why = format!(
-            "the open file limit allows only {count_max} clients; raise it with `ulimit -n`, or \
-             with LimitNOFILE in the systemd unit"
+            "the gateway allows only {count_max} clients, because each needs 32 KiB of its memory \
+             limit and two open files; raise the memory limit, `ulimit -n` or LimitNOFILE"
         );
         self.count_closed(TOO_MANY, why);
     }

@@ -238,7 +238,7 @@ impl Client {
         }
 
         let unread_bytes = shared.sockets.unsent(self.socket).len();
-        if self.phase == Phase::Closing && unread_bytes == 0 {
+        if self.phase == Phase::Closing && shared.sockets.is_flushed(self.socket) {
             shared.sockets.close(self.socket);
             return false;
         }

@@ -203,7 +203,7 @@ impl SharedUpstreams {
         let bytes = shared.sockets.memory_bytes(socket);
         self.memory_bytes =
             self.memory_bytes - std::mem::replace(&mut upstream.bytes, bytes) + bytes;
-        if bytes <= REPLY_BYTES_MAX {
+        if shared.sockets.buffered_bytes(socket) <= REPLY_BYTES_MAX {
             return;
         }
         if upstream.work == Work::Reads {

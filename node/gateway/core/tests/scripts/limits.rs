@@ -1,6 +1,6 @@
 //! Tests for the gateway's memory limit and backpressure.
 
-use gateway_core::Reason;
+use gateway_core::{Queued, Reason};
 use resp::gateway::Frame::{End, Postponed, Reply};
 
 use crate::harness::{HOLD_TICKS, Harness, MEMORY_BYTES_MAX, OK};
@@ -23,6 +23,45 @@ fn only_the_client_that_never_reads_is_closed() {
     harness.expect("link; GET k", &[Reply(OK)]);
     assert_eq!(harness.replies(normal), "+OK\r\n");
     assert_eq!(harness.gateway.stats().memory_bytes, 0);
+}
+
+#[test]
+fn kernel_buffers_count_against_the_limit() {
+    let mut harness = Harness::new(&["n1"]);
+    let (normal, stalled) = (harness.gateway.accept(), harness.gateway.accept());
+    harness.send(stalled, "GET k");
+    let (upstream, _) = harness.upstream();
+    let half = MEMORY_BYTES_MAX / 2;
+    harness.gateway.on_queued(stalled, Queued { input_bytes: 0, output_bytes: half });
+    assert_eq!(harness.reasons(), []);
+    harness.gateway.on_queued(upstream, Queued { input_bytes: half, output_bytes: 0 });
+    assert_eq!(harness.reasons(), [Reason::Memory]);
+    assert!(harness.is_closed(stalled) && !harness.is_closed(normal));
+}
+
+#[test]
+fn departing_client_is_counted_until_the_kernel_has_delivered_its_replies() {
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.gateway.on_queued(client, Queued { input_bytes: 0, output_bytes: 100_000 });
+    harness.end(client);
+    assert!(!harness.is_closed(client));
+    assert_eq!(harness.gateway.stats().memory_bytes, 100_000);
+    harness.gateway.on_queued(client, Queued::default());
+    assert!(harness.is_closed(client));
+}
+
+#[test]
+fn room_for_the_rest_of_a_request_counts_against_the_limit() {
+    let mut harness = Harness::new(&["n1"]);
+    for _ in 0..3 {
+        let client = harness.gateway.accept();
+        harness.send(client, "*1; $4000000");
+        for _ in 0..20 {
+            harness.receive(client, &[b'x'; 64 << 10]);
+        }
+    }
+    assert_eq!(harness.reasons(), [Reason::Memory]);
 }
 
 #[test]
