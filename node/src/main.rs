@@ -244,7 +244,9 @@ fn run_service(runner: &Runner, verb: Option<Action>, is_check_only: bool) -> Re
             node::os::memory::start_purging()?;
             let release = format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE);
             match &runner.settings.service {
-                Kind::Gateway(own) => runner.run_gateway(own, &release)?,
+                Kind::Gateway(own) => {
+                    runner.run_gateway(own, &release, node::os::memory::reclaim_freed)?
+                }
                 Kind::Monitor(own) => monitor_service::run(runner, own, &release)?,
             }
         }

@@ -103,6 +103,7 @@ impl GatewayService {
         gateway_settings: &GatewaySettings,
         deploy_dir: &Path,
         access: &Access,
+        trim_memory: fn(),
     ) -> Result<GatewayService> {
         let Update { seeds, tls } = update_for(access)?;
         let dir = DataDir::open(&settings.data_dir)?;
@@ -132,6 +133,7 @@ impl GatewayService {
             tls,
             hold: gateway_settings.hold,
             memory_bytes_max: gateway_settings.memory_bytes.try_into()?,
+            trim_memory,
             cluster_name: Some(settings.cluster.clone()),
             ..Options::new(seeds, gateway_settings.listen)
         };

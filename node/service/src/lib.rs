@@ -52,12 +52,13 @@ impl Runner {
         Ok(Runner { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
     }
 
-    /// Runs the gateway until SIGTERM. `release` is this binary's release name.
-    pub fn run_gateway(&self, own: &GatewaySettings, release: &str) -> Result<()> {
+    /// Runs the gateway until SIGTERM. `release` is this binary's release name, and `trim` returns
+    /// its allocator's free memory to the kernel.
+    pub fn run_gateway(&self, own: &GatewaySettings, release: &str, trim: fn()) -> Result<()> {
         self.run(release, async |access| {
             let stop = shutdown::stop_signal(&self.settings)?;
             let deploy_dir = self.access_file.parent().unwrap_or(Path::new(""));
-            Ok((GatewayService::start(&self.settings, own, deploy_dir, access).await?, stop))
+            Ok((GatewayService::start(&self.settings, own, deploy_dir, access, trim).await?, stop))
         })
     }
 
