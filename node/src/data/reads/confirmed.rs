@@ -67,25 +67,43 @@ pub(in crate::data) enum Wait {
     BackgroundTask,
 }
 
+/// The queue of the connections that have not had a turn yet.
+const NEW: usize = 4;
+/// A new connection with more reads than this is a pipeline, and overtakes no other connection.
+const FEW_READS: usize = 8;
+
 /// Each connection in `reads` is in exactly one of the `queues`.
 #[derive(Debug, Default)]
 pub(in crate::data) struct ConfirmedReads {
     reads: FxHashMap<ClientId, VecDeque<WaitingRead>>,
-    queues: [VecDeque<ClientId>; 4],
+    queues: [VecDeque<ClientId>; 5],
+    was_new_served_last: bool,
 }
 
 impl ConfirmedReads {
     pub(in crate::data) fn push(&mut self, read: WaitingRead) {
         let reads = self.reads.entry(read.id.client_id).or_default();
         if reads.is_empty() {
-            self.queues[Wait::Turn as usize].push_back(read.id.client_id);
+            self.queues[NEW].push_back(read.id.client_id);
         }
         reads.push_back(read);
     }
 
-    /// Removes and returns the next connection's reads, in round-robin order.
+    /// Removes and returns the next connection's reads, in round-robin order. Every other turn goes
+    /// to a new connection, so that a single read does not wait for a long reply to each pipeline.
     pub(in crate::data) fn pop_next_ready(&mut self) -> Option<VecDeque<WaitingRead>> {
-        self.reads.remove(&self.queues[Wait::Turn as usize].pop_front()?)
+        let [turns, .., new] = &mut self.queues;
+        while (turns.is_empty() || !self.was_new_served_last)
+            && let Some(id) = new.pop_front()
+        {
+            if self.reads[&id].len() <= FEW_READS {
+                self.was_new_served_last = true;
+                return self.reads.remove(&id);
+            }
+            turns.push_back(id);
+        }
+        self.was_new_served_last = false;
+        self.reads.remove(&turns.pop_front()?)
     }
 
     /// Puts back a connection's remaining reads.
@@ -120,7 +138,7 @@ impl ConfirmedReads {
     }
 
     pub(in crate::data) fn has_ready(&self) -> bool {
-        !self.queues[Wait::Turn as usize].is_empty()
+        !self.queues[Wait::Turn as usize].is_empty() || !self.queues[NEW].is_empty()
     }
 
     pub(in crate::data) fn is_empty(&self) -> bool {
