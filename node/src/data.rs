@@ -360,6 +360,7 @@ impl Data {
         for event in inbox.events.drain(..) {
             self.handle(now, event, effects);
         }
+        self.pubsub.end_slots(&mut self.clients.table);
         self.cancel_obsolete_scripts();
         self.wake_waiters();
         if self.consensus_status.service.serves() {

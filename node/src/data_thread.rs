@@ -15,6 +15,7 @@ mod users;
 mod view;
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,6 +30,7 @@ use tokio::time::Instant;
 use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
 use crate::client_tls::ClientTls;
+use crate::data::clients::ClientId;
 use crate::data::{BackgroundTask, Data, Effects, FinishedTask, Hold};
 use crate::exchange::ToData;
 use crate::mailboxes::{ControlRequest, Mailboxes};
@@ -61,6 +63,8 @@ pub struct DataThread {
     behaviour: Behaviour,
     tls: Option<ClientTls>,
     connections: Connections,
+    /// The subscribers and monitors whose output waits for its turn, oldest first.
+    unflushed: VecDeque<ClientId>,
     copy_guard: memory::CopyGuard,
     latest_status: Arc<LatestStatus>,
     /// When the metrics are next updated. `None` if nothing has happened since the last update.
@@ -118,6 +122,7 @@ impl Handle {
             behaviour,
             tls,
             connections: Connections::default(),
+            unflushed: VecDeque::new(),
             copy_guard: memory::CopyGuard::of_this_process(),
             latest_status,
             publish_us: None,
@@ -223,10 +228,7 @@ impl DataThread {
         }
         self.announce_new_leader();
         self.close_rejected_connections();
-        let mut dirty = std::mem::take(&mut self.effects.dirty);
-        self.data.clients.table.take_dirty(&mut dirty);
-        dirty.drain(..).for_each(|id| self.flush_replies(id));
-        self.effects.dirty = dirty;
+        self.flush_dirty();
         let publish_us = *self.publish_us.get_or_insert(now.mono_us + PUBLISH_US);
         if now.mono_us >= publish_us {
             self.publish_metrics();

@@ -3,6 +3,7 @@
 
 pub(crate) mod abandoned_pops;
 pub(crate) mod blocks;
+mod bursts;
 pub(crate) mod chance;
 pub(crate) mod chunks;
 pub(crate) mod cluster;

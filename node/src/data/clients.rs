@@ -48,10 +48,13 @@ use postponement::Postponement;
 pub use queue::{Exec, Queue, Watches};
 pub use replies::Stage;
 use replies::{Pending, ReplyQueue};
-pub(super) use reply_buffer::SharedBytes;
+pub(super) use reply_buffer::{SHARED_BYTES_MIN, SharedBytes};
 pub use resume::Resume;
 pub use statistics::Statistics;
 pub use table::ClientTable;
+
+/// A RESP2 subscriber receives invalidations as messages on this channel.
+pub(super) const INVALIDATION_CHANNEL: &str = "__redis__:invalidate";
 
 /// Identifies a connection. IDs are never reused until the node restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -9,6 +9,7 @@
 //! resets its counts to zero, so that no subscriber silently misses a message. A subscriber behind
 //! a gateway then resumes on another node (`resuming.rs`).
 
+mod burst;
 mod missed;
 mod resuming;
 mod ring;
@@ -23,6 +24,7 @@ use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
 use store::resp::{Reply, ReplyWriter, longer_than};
 use store::{Limit, Store, Topic};
 
+use self::burst::Burst;
 use self::resuming::Announcement;
 use self::ring::Ring;
 use self::subscribers::Subscribers;
@@ -64,6 +66,7 @@ pub(super) struct PubSub {
     /// this node's subscribers.
     lease_end_ms: u64,
     counts: PubSubCounts,
+    burst: Burst,
     ring: Ring,
     announcement: Announcement,
 }
@@ -234,6 +237,7 @@ impl PubSub {
         request: Option<BatchedRequest>,
     ) {
         self.deliver(&mut clients.table, store);
+        self.counts.delivered += self.burst.flush(&mut clients.table);
         let Some(BatchedRequest { id, kind: RequestKind::Update(update) }) = request else {
             return;
         };
@@ -339,6 +343,7 @@ impl PubSub {
     /// Disconnects all subscribers after the messages already queued for them, and resets the
     /// counts to zero.
     pub(super) fn close_subscribers(&mut self, clients: &mut ClientTable, reason: &str) {
+        self.counts.delivered += self.burst.flush(clients);
         let previous = std::mem::take(self);
         let has_stale_counts = previous.has_stale_counts
             || previous.has_subscribers()
@@ -390,8 +395,8 @@ impl PubSub {
         }
         for message in messages {
             if message.has_subscribers {
-                let position = Some(self.ring.end());
-                self.counts.delivered += self.subscribers.deliver(&message, position, clients);
+                self.counts.delivered +=
+                    self.burst.deliver(&message, self.ring.end(), &self.subscribers, clients);
             }
             if rule!(
                 RingKeepsMessagesWithoutSubscribers,
@@ -408,6 +413,11 @@ impl PubSub {
     pub(super) fn end_slot(&mut self, clients: &mut ClientTable, store: &mut Store, slot: Slot) {
         self.deliver(clients, store);
         self.ring.begin_slot(slot.next());
+    }
+
+    /// Call this once an iteration has applied all its slots, before anything else is sent.
+    pub(super) fn end_slots(&mut self, clients: &mut ClientTable) {
+        self.counts.delivered += self.burst.end_iteration(clients);
     }
 
     /// Discards the retained messages. Call this when the store has been replaced by a snapshot

@@ -28,8 +28,6 @@ use super::name_index::{Name, NameIndex};
 /// Tracked keys use at most a quarter of the client memory limit, and never more than this. The cap
 /// bounds how long other clients wait while the node removes all of one client's tracked keys.
 const KEYS_BYTES_MAX: usize = 64 << 20;
-/// A RESP2 subscriber receives invalidations as messages on this channel.
-const CHANNEL: &str = "__redis__:invalidate";
 
 #[derive(Debug, Default)]
 pub(super) struct Trackers {
@@ -276,7 +274,7 @@ impl Invalidation<'_> {
     fn encode(self, protocol: Protocol) -> Vec<u8> {
         let mut writer = ReplyWriter::new(protocol, usize::MAX);
         let head: &[&str] = match protocol {
-            Protocol::Resp2 => &["message", CHANNEL],
+            Protocol::Resp2 => &["message", super::clients::INVALIDATION_CHANNEL],
             Protocol::Resp3 => &["invalidate"],
         };
         writer.push(head.len() + 1);

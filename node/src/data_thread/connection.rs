@@ -14,7 +14,7 @@ use paxos::Now;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::connection_scheduler::WorkPermit;
+use super::connection_scheduler::{BULK_REQUESTS, WorkPermit};
 use super::connections::ClientSocket;
 use super::next_step::{Intake, NextStep, READ_BYTES, SHORT_READ_BYTES, Unparsed, next_step};
 use super::stopping::close_if_fully_read;
@@ -259,7 +259,7 @@ impl<'a> ConnectionTask<'a> {
                 }
                 ready = stream.writable(), if backlog.get() => {
                     ready?;
-                    let _permit = self.acquire_permit(is_unauthenticated).await;
+                    let _permit = self.acquire_permit(is_unauthenticated, BULK_REQUESTS).await;
                     backlog.set(false);
                     self.handle.thread.borrow_mut().flush_replies(self.id);
                 }
@@ -305,6 +305,11 @@ impl<'a> ConnectionTask<'a> {
         clients.get(self.id).is_some_and(|client| !client.connection.is_unauthenticated())
     }
 
+    fn is_subscriber(&self) -> bool {
+        let clients = &self.handle.thread.borrow().data.clients.table;
+        clients.get(self.id).is_some_and(|client| client.connection.is_subscriber())
+    }
+
     fn is_heartbeat(&self) -> bool {
         let DataThread { data, connections, .. } = &*self.handle.thread.borrow();
         match data.clients.table.get(self.id) {
@@ -313,7 +318,7 @@ impl<'a> ConnectionTask<'a> {
         }
     }
 
-    async fn acquire_permit(&self, is_unauthenticated: bool) -> WorkPermit<'a> {
+    async fn acquire_permit(&self, is_unauthenticated: bool, requests: u32) -> WorkPermit<'a> {
         let scheduler = &self.handle.scheduler;
         match is_unauthenticated {
             _ if self.is_heartbeat() => scheduler.enter_as_heartbeat(&self.next_heartbeat_at).await,
@@ -321,12 +326,15 @@ impl<'a> ConnectionTask<'a> {
                 scheduler.enter_as_unauthenticated(&Default::default()).await
             }
             true => scheduler.enter_as_unauthenticated(&self.connection.source_locks).await,
-            false => scheduler.enter_as_user(self.connection.last_requests.get()).await,
+            false => scheduler.enter_as_user(requests).await,
         }
     }
 
     async fn receive(&mut self, intake: Intake, is_unauthenticated: bool) -> io::Result<()> {
-        let mut permit = self.acquire_permit(is_unauthenticated).await;
+        // Thousands of subscribers can have input at once, because they get the same messages.
+        let requests_min = if self.is_subscriber() { BULK_REQUESTS } else { 0 };
+        let requests = self.connection.last_requests.get().max(requests_min);
+        let mut permit = self.acquire_permit(is_unauthenticated, requests).await;
         let outcome = match intake {
             Intake::Parse => {
                 self.parse(&[]);

@@ -40,6 +40,8 @@ const FEW_REQUESTS: u32 = 8;
 /// Maximum total number of pipelined requests that may be queued in the scheduler. Reading that
 /// many takes about one `INTERVAL`.
 const PIPELINED_MAX: u32 = 512;
+/// A subscriber's turn, and a write of any client's backlog, queue like a pipeline of this many requests.
+pub(super) const BULK_REQUESTS: u32 = 32;
 
 pub(super) struct ConnectionScheduler {
     /// Has a single permit, which a task must hold while it runs. After each [`INTERVAL`] of work,

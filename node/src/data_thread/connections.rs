@@ -48,6 +48,8 @@ pub(super) struct ClientSocket {
     pub(super) wake: Notify,
     /// True if the connection's task has to write replies that the socket did not accept.
     pub(super) backlog: Cell<bool>,
+    /// Whether the connection is in the data thread's queue of unflushed listeners.
+    pub(super) is_unflushed: Cell<bool>,
     /// Whether the task has stopped reading because the client reached a limit.
     pub(super) paused: Cell<bool>,
     /// When the last complete request arrived, or when the client connected if there has been none.
@@ -136,6 +138,7 @@ impl Connections {
             opened_at: Instant::now(),
             wake: Notify::new(),
             backlog: Cell::new(false),
+            is_unflushed: Cell::new(false),
             paused: Cell::new(false),
             last_request_at: Cell::new(Instant::now()),
             last_requests: Cell::new(0),

@@ -1,6 +1,7 @@
 //! Writes replies to the clients' sockets, and disconnects clients that do not read their replies.
 
 use std::net::Shutdown;
+use std::time::{Duration, Instant};
 
 use paxos::Now;
 use socket2::SockRef;
@@ -8,7 +9,41 @@ use socket2::SockRef;
 use super::DataThread;
 use crate::data::clients::ClientId;
 
+/// How long an iteration writes to subscribers and monitors. With less time, a single publisher could
+/// outrun subscribers that read as fast as they can.
+const LISTENERS_TIME_MAX: Duration = Duration::from_millis(4);
+
 impl DataThread {
+    /// Writes the new replies, and then the output of as many listeners as time allows. One message
+    /// can have thousands of recipients, and no heartbeat or request may wait for all of them.
+    pub(super) fn flush_dirty(&mut self) {
+        let mut dirty = std::mem::take(&mut self.effects.dirty);
+        self.data.clients.table.take_dirty(&mut dirty);
+        for id in dirty.drain(..) {
+            let state = self.data.clients.table.get(id).map(|client| &client.connection);
+            if !state.is_some_and(|it| it.is_subscriber() || it.is_monitor) {
+                self.flush_replies(id);
+            } else if let Some(socket) = self.connections.sockets.get(&id)
+                && !socket.is_unflushed.replace(true)
+            {
+                self.unflushed.push_back(id);
+            }
+        }
+        self.effects.dirty = dirty;
+        let mut ends_at = None;
+        while let Some(id) = self.unflushed.pop_front() {
+            let ends_at = *ends_at.get_or_insert_with(|| Instant::now() + LISTENERS_TIME_MAX);
+            if let Some(socket) = self.connections.sockets.get(&id) {
+                socket.is_unflushed.set(false);
+            }
+            self.flush_replies(id);
+            if Instant::now() >= ends_at {
+                break;
+            }
+        }
+        self.effects.more |= !self.unflushed.is_empty();
+    }
+
     /// Writes as much of a client's replies as one system call accepts. The connection's task
     /// writes the rest.
     pub fn flush_replies(&mut self, id: ClientId) {

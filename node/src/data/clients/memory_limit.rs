@@ -179,6 +179,12 @@ impl ClientTable {
         self.change(id, |client| client.push_shared(position, message));
     }
 
+    /// Like [`ClientTable::send_shared`], for messages that already have any frame headers.
+    pub(in crate::data) fn send_shared_verbatim(&mut self, id: ClientId, bytes: &Arc<SharedBytes>) {
+        self.leave_multicast(id);
+        self.change(id, |client| client.push_shared_verbatim(bytes));
+    }
+
     /// Whether the node may read more from this connection's socket.
     pub fn has_room(&self, id: ClientId) -> bool {
         let Some(client) = self.get(id).filter(|client| client.has_room()) else { return false };
@@ -203,9 +209,12 @@ impl ClientTable {
 
     /// Whether the client is below the memory floor, the allowance within which it is served even
     /// at the limit. The missing bytes of an incomplete request count too, so that a long request
-    /// waits in the socket instead of using up the allowance.
+    /// waits in the socket instead of using up the allowance. Other clients cannot take away the
+    /// allowance of a gateway's heartbeats.
     pub(super) fn is_below_memory_floor(&self, client: &Client) -> bool {
-        client.memory.counted_bytes + client.memory.announced_bytes < self.memory.floor_bytes()
+        let floor_bytes =
+            if client.is_heartbeat { FLOOR_BYTES_MIN } else { self.memory.floor_bytes() };
+        client.memory.counted_bytes + client.memory.announced_bytes < floor_bytes
     }
 
     fn bytes_below_floor(&self, id: ClientId) -> usize {

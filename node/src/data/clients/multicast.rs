@@ -32,6 +32,12 @@ pub(super) struct Membership {
 #[derive(Debug, Default)]
 pub(in crate::data) struct Recipients(BTreeMap<ClientId, Vec<Token>>);
 
+impl Recipients {
+    pub(in crate::data) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 impl ClientTable {
     pub(in crate::data) fn register_multicast(&mut self, id: ClientId, name: MulticastId) {
         self.multicasts.retain(|_, other| *other != id && self.by_id.contains_key(other));
@@ -71,7 +77,7 @@ impl ClientTable {
         if self.get(connection).is_none_or(|client| client.is_ending()) {
             return self.close_upstream(id);
         }
-        self.multicast(Recipients([(connection, vec![token])].into()), &Frame::Switch);
+        self.multicast(&Recipients([(connection, vec![token])].into()), &Frame::Switch);
     }
 
     /// Adds a subscriber to the `recipients` of a frame with about `len_bytes`. Returns false if
@@ -100,13 +106,13 @@ impl ClientTable {
         false
     }
 
-    pub(in crate::data) fn multicast(&mut self, recipients: Recipients, frame: &Frame<'_>) {
-        for (connection, tokens) in recipients.0 {
+    pub(in crate::data) fn multicast(&mut self, recipients: &Recipients, frame: &Frame<'_>) {
+        for (&connection, tokens) in &recipients.0 {
             if let (Frame::Message(_, bytes), Some(client)) = (frame, self.get_mut(connection)) {
                 client.unacknowledged_bytes += bytes.len();
             }
             let frame = Box::new(frame.clone());
-            self.send_frame(connection, &Frame::Multicast { tokens: &tokens, frame });
+            self.send_frame(connection, &Frame::Multicast { tokens, frame });
         }
     }
 }

@@ -271,6 +271,11 @@ impl Client {
             self.push_verbatim(&header(kind::MESSAGE, POSITION_BYTES + message.as_slice().len()));
             self.push_verbatim(&encoded);
         }
+        self.push_shared_verbatim(message);
+    }
+
+    /// Like [`Client::push_shared`], but adds no header.
+    pub(super) fn push_shared_verbatim(&mut self, message: &Arc<SharedBytes>) {
         if self.drops_replies || self.replies.completed_below > self.replies.front {
             return self.push_verbatim(message.as_slice());
         }

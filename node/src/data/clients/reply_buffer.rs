@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const PIECE_BYTES: usize = 256 << 10;
 /// A message shorter than this is copied instead of shared, because each shared piece needs a
 /// separate write to the socket.
-const SHARED_BYTES_MIN: usize = 16 << 10;
+pub(in crate::data) const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// A message shared by many clients. The memory limit counts it once, until it has been sent to the
 /// last of them.

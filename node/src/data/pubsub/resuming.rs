@@ -23,6 +23,8 @@ const POSITION_BYTES: usize = 32;
 /// Scanning this many messages in the ring buffer is charged to the batch as one step (unit of
 /// work).
 const MESSAGES_PER_STEP: usize = 16;
+/// Copying this many bytes of missed messages is charged as one step.
+const BYTES_PER_STEP: usize = 2 << 10;
 
 /// When the subscribers were last sent their position in the message stream, and which position
 /// that was.
@@ -61,7 +63,8 @@ impl PubSub {
             UpdateCause::Resume(Box::new(resume.clone())),
         );
         let missed_count = self.ring.since(resume.position).map_or(0, |missed| missed.len());
-        batches.add_steps(missed_count / MESSAGES_PER_STEP);
+        let missed_bytes = missed_count * self.ring.average_bytes();
+        batches.add_steps(missed_count / MESSAGES_PER_STEP + missed_bytes / BYTES_PER_STEP);
     }
 
     /// Restores a rerouted client's subscriptions and sends the messages it missed. Call this when
@@ -131,7 +134,7 @@ impl PubSub {
         }
         let (frame, mut recipients) = (Frame::Position(self.ring.end()), Recipients::default());
         match clients.add_recipient(&mut recipients, id, POSITION_BYTES) {
-            true => clients.multicast(recipients, &frame),
+            true => clients.multicast(&recipients, &frame),
             false => clients.send_frame(id, &frame),
         }
     }

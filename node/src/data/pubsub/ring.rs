@@ -64,6 +64,11 @@ impl Ring {
         self.added_bytes / (self.bytes_max / 4).max(1)
     }
 
+    /// Returns the average memory usage of the retained messages.
+    pub(super) fn average_bytes(&self) -> usize {
+        self.bytes / self.messages.len().max(1)
+    }
+
     pub(super) fn begin_slot(&mut self, slot: Slot) {
         self.end = Position { slot: slot.0, index: 0 };
     }

@@ -51,39 +51,61 @@ impl Subscribers {
         position: Option<Position>,
         clients: &mut ClientTable,
     ) -> u64 {
-        let Publication { topic, channel, payload, patterns, .. } = message;
         let mut count = 0;
-        for pattern in std::iter::once(None).chain(patterns.iter().map(|it| Some(&it[..]))) {
-            let ids = match pattern {
-                Some(pattern) => self.of(Topic::Pattern).clients_of(pattern),
-                None => self.of(*topic).clients_of(channel),
-            };
-            let len_bytes = channel.len() + payload.len();
-            // The encoded message and its multicast recipients, for RESP2 and for RESP3.
-            let mut encodings = [None, None];
-            for id in ids {
-                if !clients.admit_push(id, len_bytes) {
-                    continue;
-                }
-                let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
-                let encoding = &mut encodings[usize::from(protocol == Protocol::Resp3)];
-                let (bytes, recipients) = encoding.get_or_insert_with(|| {
-                    let bytes = encode(*topic, pattern, channel, payload, protocol);
-                    (clients.memory.share(bytes), Recipients::default())
-                });
-                if position.is_none() || !clients.add_recipient(recipients, id, len_bytes) {
-                    clients.send_shared(id, position, bytes);
-                }
-                count += 1;
-            }
-            for ((bytes, recipients), position) in
-                encodings.into_iter().filter_map(|encoding| encoding.zip(position))
-            {
-                clients.multicast(recipients, &Frame::Message(position, bytes.as_slice()));
-            }
+        for pattern in patterns_of(message) {
+            let (topic, name) = subscription(message, pattern);
+            count += send(self.of(topic).clients_of(name), message, pattern, position, clients);
         }
         count
     }
+}
+
+/// Returns `None` for the message's channel, and then its patterns, in the order of delivery.
+pub(super) fn patterns_of(message: &Publication) -> impl Iterator<Item = Option<&[u8]>> {
+    std::iter::once(None).chain(message.patterns.iter().map(|it| Some(&it[..])))
+}
+
+/// Returns the subscription for one of the [`patterns_of`] a message.
+pub(super) fn subscription<'a>(
+    message: &'a Publication,
+    pattern: Option<&'a [u8]>,
+) -> (Topic, &'a [u8]) {
+    pattern.map_or((message.topic, &message.channel), |pattern| (Topic::Pattern, pattern))
+}
+
+/// Sends a message to these subscribers. Returns how many of them have accepted it.
+pub(super) fn send(
+    ids: impl Iterator<Item = ClientId>,
+    message: &Publication,
+    pattern: Option<&[u8]>,
+    position: Option<Position>,
+    clients: &mut ClientTable,
+) -> u64 {
+    let Publication { topic, channel, payload, .. } = message;
+    let (len_bytes, mut count) = (channel.len() + payload.len(), 0);
+    // The encoded message and its multicast recipients, for RESP2 and for RESP3.
+    let mut encodings = [None, None];
+    for id in ids {
+        if !clients.admit_push(id, len_bytes) {
+            continue;
+        }
+        let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
+        let encoding = &mut encodings[usize::from(protocol == Protocol::Resp3)];
+        let (bytes, recipients) = encoding.get_or_insert_with(|| {
+            let bytes = encode(*topic, pattern, channel, payload, protocol);
+            (clients.memory.share(bytes), Recipients::default())
+        });
+        if position.is_none() || !clients.add_recipient(recipients, id, len_bytes) {
+            clients.send_shared(id, position, bytes);
+        }
+        count += 1;
+    }
+    for ((bytes, recipients), position) in
+        encodings.into_iter().filter_map(|encoding| encoding.zip(position))
+    {
+        clients.multicast(&recipients, &Frame::Message(position, bytes.as_slice()));
+    }
+    count
 }
 
 pub(super) fn encode(
