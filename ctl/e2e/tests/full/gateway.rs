@@ -3,6 +3,7 @@
 
 mod completeness;
 mod introspection;
+mod memory;
 mod misconfiguration;
 mod outages;
 pub(crate) mod process;
