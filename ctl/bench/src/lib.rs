@@ -2,7 +2,8 @@
 //!
 //! [`cases`] is the table of loads that `cargo xtask bench` measures, and [`generator`] sends them.
 //! [`cloud`] emulates network disks and zones. [`greedy`] has clients that try to starve the
-//! others. [`relay`] adds network latency between nodes, without root.
+//! others, and [`subscribers`] has subscribers that never read. [`relay`] adds network latency
+//! between nodes, without root.
 
 mod bullmq;
 pub mod cases;
@@ -13,4 +14,5 @@ pub mod generator;
 pub mod greedy;
 pub mod groups;
 pub mod relay;
+pub mod subscribers;
 mod template;
