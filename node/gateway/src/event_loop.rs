@@ -403,17 +403,18 @@ impl EventLoop {
     fn write(&mut self, socket: Socket) {
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         let unsent = self.gateway.unsent(socket);
-        if entry.connection.can_write(unsent) {
-            match entry.connection.write(unsent) {
-                Ok(count) => self.gateway.on_sent(socket, count),
-                // Ignore the error, because the node's last frames may explain why it closed the
-                // connection. Subsequent reads return those frames and then EOF.
-                Err(_) if matches!(entry.peer, Peer::Node { .. }) => {}
-                Err(error) => self.fail(socket, &error),
-            }
-        }
-        if self.entries.get(&socket).is_some_and(|it| it.connection.has_transferred_much()) {
+        let written = entry.connection.can_write(unsent).then(|| entry.connection.write(unsent));
+        let is_node = matches!(entry.peer, Peer::Node { .. });
+        // Measure first, because the gateway forgets a closing client once nothing is left to send.
+        if entry.connection.has_transferred_much() {
             self.measure(socket);
+        }
+        match written {
+            Some(Ok(count)) => self.gateway.on_sent(socket, count),
+            // Ignore a node's error, because its last frames may explain why it closed the
+            // connection. Subsequent reads return those frames and then EOF.
+            Some(Err(error)) if !is_node => self.fail(socket, &error),
+            Some(Err(_)) | None => {}
         }
         self.enqueue(socket);
     }
@@ -421,7 +422,7 @@ impl EventLoop {
     /// Tells the gateway how much memory the socket uses in the kernel.
     fn measure(&mut self, socket: Socket) {
         let Some(Entry { connection, .. }) = self.entries.get_mut(&socket) else { return };
-        if connection.measure() {
+        if self.gateway.is_open(socket) && connection.measure() {
             self.gateway.on_queued(socket, connection.queued());
         }
     }

@@ -2,8 +2,8 @@
 //! This module limits the rest: the fixed cost of connections, and the freed memory that the
 //! allocator retains.
 
-/// The gateway accepts one client per this many bytes of its limit. An idle client with a TLS
-/// upstream connection uses less than half of this.
+/// The gateway accepts one client per this many bytes of its limit. An idle client uses about
+/// 10 KiB, plus the TLS session of its upstream connection.
 const BYTES_PER_CLIENT: usize = 32 << 10;
 /// The process's size is checked each time that this fraction of the limit has been allocated.
 const CHECKS_PER_LIMIT: usize = 8;

@@ -93,7 +93,7 @@ fn heartbeat_is_read_however_much_memory_the_clients_use() {
 #[test]
 fn single_read_does_not_wait_for_a_long_reply_to_each_pipeline() {
     let (mut cluster, node, normal) = Cluster::with_leases();
-    cluster.ask(node, normal, &format!("SET long {}", payload(0, 600_000)));
+    cluster.ask(node, normal, &format!("SET long {}", "v".repeat(600_000)));
     let greedy = Vec::from_iter((0..20).map(|_| cluster.client(node)));
     for id in &greedy {
         cluster.send(node, *id, &["GET long"; 10].join("; "));

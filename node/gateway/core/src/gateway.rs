@@ -214,6 +214,10 @@ impl Gateway {
         }
     }
 
+    pub fn is_open(&self, socket: Socket) -> bool {
+        self.shared.sockets.role(socket).is_some()
+    }
+
     pub fn may_read(&self, socket: Socket) -> bool {
         self.shared.sockets.may_read(socket)
     }

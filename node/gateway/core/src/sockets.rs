@@ -316,7 +316,10 @@ impl Sockets {
 
     pub(crate) fn memory_bytes(&self, socket: Socket) -> usize {
         self.open.get(&socket).map_or(0, |Connection { unsent, unread, queued, .. }| {
-            unsent.memory_bytes() + unread.memory_bytes() + queued.input_bytes + queued.output_bytes
+            // A frame is copied once it is complete. Leave room for that if it is long.
+            let copy_bytes = unread.bytes.len().saturating_sub(RESERVED_BYTES) / 2;
+            let queued_bytes = queued.input_bytes + queued.output_bytes;
+            unsent.memory_bytes() + unread.memory_bytes() + copy_bytes + queued_bytes
         })
     }
 

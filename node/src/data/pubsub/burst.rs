@@ -158,7 +158,7 @@ impl Burst {
         let mut out = Vec::new();
         for &(message_index, pattern_index) in &deliveries {
             let (position, message) = &self.messages[message_index];
-            let pattern = patterns_of(message).nth(pattern_index).flatten();
+            let pattern = pattern_index.checked_sub(1).map(|index| &message.patterns[index][..]);
             let bytes =
                 encode(message.topic, pattern, &message.channel, &message.payload, protocol);
             match group.is_upstream {

@@ -24,7 +24,7 @@ const POSITION_BYTES: usize = 32;
 /// work).
 const MESSAGES_PER_STEP: usize = 16;
 /// Copying this many bytes of missed messages is charged as one step.
-const BYTES_PER_STEP: usize = 2 << 10;
+const BYTES_PER_STEP: usize = 16 << 10;
 
 /// When the subscribers were last sent their position in the message stream, and which position
 /// that was.

@@ -17,7 +17,8 @@ const MEMORY_MIB: u64 = 64;
 
 /// Sends the same large `SET` on many connections, one part at a time, and reads no reply.
 fn send_large_requests(address: SocketAddr) {
-    let request = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3000000\r\n{}", "v".repeat(3_000_000));
+    let request =
+        format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3000000\r\n{}\r\n", "v".repeat(3_000_000));
     let mut clients = Vec::from_iter((0..200).flat_map(|_| TcpStream::connect(address)));
     for part in request.as_bytes().chunks(64 << 10) {
         clients.retain_mut(|client| client.write_all(part).is_ok());

@@ -9,7 +9,7 @@ use rules::rule;
 use super::{Client, PAUSE_BYTES, Phase, Shared};
 use crate::nodes::Nodes;
 use crate::sockets::Socket;
-use crate::upstream::{Group, Membership, Stage, Upstream};
+use crate::upstream::{Group, Membership, Stage};
 
 /// After its multicast connection breaks, a subscriber is rerouted at the second next tick.
 /// `CLIENT KILL` may have closed both of its connections, and then it must not survive.
@@ -61,7 +61,10 @@ impl Client {
     pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
         let Some(membership) = self.membership_mut() else {
             self.handle_frame(frame, shared);
-            return self.upstream.iter_mut().for_each(Upstream::shrink);
+            if let Some(upstream) = &mut self.upstream {
+                upstream.shrink();
+            }
+            return;
         };
         match (membership.stage, &frame) {
             (Stage::Joining, Frame::Switch) => {
