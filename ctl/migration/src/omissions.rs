@@ -15,7 +15,7 @@ struct Product {
     name: &'static str,
     /// The `INFO` field that holds its version.
     field: &'static str,
-    /// The newest major and minor version whose key properties we know, and have tested.
+    /// The newest major and minor version whose key properties the migration knows.
     tested: (u32, u32),
 }
 
