@@ -117,9 +117,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             }
             _ = memory_timer.tick() => return_free_memory(),
             _ = reload_timer.tick() => {
-                if let Some(new) = ca.as_deref().and_then(|path| changed_trust(path, trust.as_ref())) {
-                    trust = Some(new.clone());
-                    running.update(Update { seeds: seeds.clone(), tls: Some(new.gateway_config()) });
+                if let Some(path) = &ca && let Some(new) = changed_trust(path, trust.as_ref()) {
+                    let tls = Some(new.clone().gateway_config());
+                    running.update(Update { seeds: seeds.clone(), tls });
+                    trust = Some(new);
                 }
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {}

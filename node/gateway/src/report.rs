@@ -288,19 +288,23 @@ impl Report {
             let failure = failure.map(|(_, condition)| condition);
             let hint = failure.and_then(|failure| self.hint(address, failure));
             let Some(node) = self.nodes.get_mut(address) else { continue };
+            // The hint of an earlier probe must not explain a later failure of the heartbeat.
+            node.hint = hint;
             if node.logged_probe_failure.as_ref() == failure {
                 continue;
             }
             node.logged_probe_failure = failure.cloned();
-            self.limiter.log(format!("{address} probe {}", failure.is_some()), |more| {
-                match failure {
+            self.limiter.log(
+                format!("{address} probe {}", failure.is_some()),
+                |more| match failure {
                     Some(failure) => warn!(
-                        "existing connections to {address} work, but for new ones it {failure}; {}{more}",
+                        "existing connections to {address} work, but for new ones it {failure}; \
+                         {}{more}",
                         hint.unwrap_or("retrying")
                     ),
                     None => info!("new connections to {address} work again{more}"),
-                }
-            });
+                },
+            );
         }
     }
 
