@@ -22,7 +22,7 @@ const POPS: &[&str] = &[
     "BZPOPMIN a 0.28",
     "BZPOPMIN z 0.28",
     "XREAD BLOCK 280 STREAMS b 0",
-    "XREADGROUP GROUP g c BLOCK 280 STREAMS b >",
+    "XREADGROUP GROUP g c BLOCK 280 STREAMS x >",
 ];
 const ABORTED: &str = "MULTI; RPUSH a # #; LPUSH b #; EXEC";
 /// The writes of an earlier batch. `#` stands for a new element.
@@ -51,7 +51,8 @@ const PUSHES: &[&str] = &[
     "MULTI; RPUSH b #; RENAME b a; EXEC",
     "EVAL redis.call('RPUSH','a','#') 0; RPUSH b #",
     "SELECT 1; RPUSH a #; SELECT 0",
-    "XADD b 1-* f #; XGROUP CREATE b g 0",
+    "XADD b 1-* f #",
+    "XADD x 1-* f #; XGROUP CREATE x g 0; RPUSH a #",
 ];
 
 pub(super) fn run(run: &mut Run) {
