@@ -47,7 +47,7 @@ fn standalone_advice(obstacle: Obstacle) -> Message {
             Command::from(Verb::Up)
         ),
         Obstacle::GatewayFull => {
-            "close idle clients, or restart it with a higher hard limit on open files".into()
+            "close idle clients, or restart it with higher limits on open files and memory".into()
         }
         Obstacle::NoConnection => {
             "check the firewalls between its machine and the nodes' client ports. Its log has the \

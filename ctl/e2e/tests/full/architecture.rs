@@ -263,6 +263,7 @@ fn data_side_files_have_no_call_cycles() {
         "blocking",
         "clients",
         "reply_cache",
+        "retry_seeds",
         "pubsub",
         "monitors",
         "reads",
