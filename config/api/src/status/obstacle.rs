@@ -46,7 +46,9 @@ impl Obstacle {
             }
             Obstacle::NoTls => "it uses TLS, but the nodes do not",
             Obstacle::NodesFull => "it finds the nodes at their client limit",
-            Obstacle::GatewayFull => "it has as many clients as its limits on open files and memory allow",
+            Obstacle::GatewayFull => {
+                "it has as many clients as its limits on open files and memory allow"
+            }
             Obstacle::Other => "its new connections to the nodes fail",
         }
     }
