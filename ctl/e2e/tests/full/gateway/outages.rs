@@ -28,7 +28,13 @@ async fn job_that_was_popped_while_the_gateway_was_frozen_is_put_back() {
         stat.contains(") T ")
     })
     .await;
-    connect_directly(&mut cluster, leader).call("RPUSH jobs job|LLEN jobs", ":1|:0");
+    let mut producer = connect_directly(&mut cluster, leader);
+    producer.call("RPUSH jobs job", ":1");
+    until("the job is popped", async || {
+        producer.send("LLEN jobs|PING");
+        producer.read_through("+PONG").starts_with(":0")
+    })
+    .await;
     drop(worker);
     gateway.signal(Signal::CONT);
     connect_directly(&mut cluster, leader).call("BRPOP jobs 60", "*2|$4|jobs|$3|job");
