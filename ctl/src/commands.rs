@@ -32,6 +32,7 @@ pub mod skip;
 pub mod start;
 pub mod status;
 pub mod stop;
+pub mod undo;
 pub mod up;
 pub mod user;
 
@@ -125,6 +126,7 @@ pub enum Members {
 #[derive(Debug, Subcommand)]
 pub enum Data {
     History(history::Args),
+    Undo(undo::Args),
     Backup(backup::Args),
     Restore(restore::Args),
     Recover(recover::Args),
@@ -158,7 +160,9 @@ impl Verb {
             Verb::SetUp(verb) => matches!(verb, SetUp::Up(_) | SetUp::Bootstrap(_)),
             Verb::Run(verb) => !matches!(verb, Run::Here(_) | Run::Gateway(_) | Run::Exec(_)),
             Verb::Members(_) => true,
-            Verb::Data(verb) => matches!(verb, Data::Restore(_) | Data::Recover(_) | Data::Skip(_)),
+            Verb::Data(verb) => {
+                matches!(verb, Data::Undo(_) | Data::Restore(_) | Data::Recover(_) | Data::Skip(_))
+            }
             Verb::Inspect(_) | Verb::Completions(_) | Verb::Man | Verb::Loopback(_) => false,
         }
     }
@@ -197,6 +201,7 @@ impl Verb {
             },
             Verb::Data(verb) => match verb {
                 Data::History(args) =>    Job::new(Supported, Immediate, history::run(args, context)),
+                Data::Undo(args) =>       Job::new(Supported, Cooperative, undo::run(args, context)),
                 Data::Backup(args) =>     Job::new(Unsupported, Immediate, backup::run(args, context)),
                 Data::Restore(args) =>    Job::new(Supported, AfterStep, restore::run(args, context)),
                 Data::Recover(args) =>    Job::new(Supported, AfterStep, recover::run(args, context)),

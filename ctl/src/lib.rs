@@ -16,5 +16,6 @@ pub mod error;
 pub mod files;
 pub mod job;
 pub mod local;
+pub mod time;
 pub mod ui;
 pub mod verification;

@@ -15,7 +15,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 use cli::Source;
 use commands::{Cli, Verb};
-use ctl::{cli, cluster, error, files, job, local, ui, verification};
+use ctl::{cli, cluster, error, files, job, local, time, ui, verification};
 
 fn main() -> ExitCode {
     let thread = std::thread::Builder::new().stack_size(job::STACK_BYTES).spawn(parse_and_run);

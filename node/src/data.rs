@@ -42,6 +42,7 @@ mod held_requests;
 mod hold;
 mod monitors;
 mod name_index;
+mod patches;
 mod pubsub;
 mod reads;
 mod reply_cache;

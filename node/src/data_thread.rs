@@ -148,6 +148,7 @@ pub async fn run(
             biased;
             Some(control_request) = control_requests.recv() => match control_request {
                 ControlRequest::SetOpen(is_open, done) => done(handle.thread.borrow_mut().set_open(is_open)),
+                ControlRequest::Patch(patch, responder) => handle.thread.borrow_mut().data.request_patch(&patch, responder),
                 ControlRequest::Users(request, responder) => handle.thread.borrow_mut().data.request_users(&request, responder),
                 ControlRequest::ReplaceTls(tls) => handle.thread.borrow_mut().replace_tls(tls),
                 ControlRequest::CloseConnections => handle.thread.borrow_mut().begin_stop(clock::now()),

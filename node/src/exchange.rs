@@ -207,6 +207,22 @@ impl std::fmt::Debug for UsersReply {
     }
 }
 
+/// A callback that receives the outcome of an operator's [`store::apply::Patch`].
+pub struct PatchReply(pub Box<dyn FnOnce(Result<(), PatchFailure>) + Send>);
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum PatchFailure {
+    /// The patch may even have been applied. A new plan shows that.
+    TryAgain(String),
+    Final(String),
+}
+
+impl std::fmt::Debug for PatchReply {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("PatchReply")
+    }
+}
+
 impl Service {
     pub fn leads(self) -> bool {
         self.contact == Contact::Leads

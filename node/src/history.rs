@@ -1,4 +1,4 @@
-//! `paxos-node history`: the host's side of `paxosctl history` and `paxosctl backup --before`. It
+//! `paxos-node history`: the host's side of `paxosctl history`, `undo` and `backup --before`. It
 //! only reads files, and works whether or not the node is running.
 //!
 //! A host sends a snapshot and then the log in pieces (`log.rs`). The replay (`replay.rs`) runs on
@@ -7,6 +7,7 @@
 mod listing;
 mod log;
 pub mod replay;
+mod undo;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

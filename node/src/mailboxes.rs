@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
 use crate::client_tls::ClientTls;
-use crate::exchange::{ToConsensus, ToData, UsersReply};
+use crate::exchange::{PatchReply, ToConsensus, ToData, UsersReply};
 use store::UsersRequest;
 
 /// How long after [`ControlRequest::CloseConnections`] the node starts rejecting requests that are
@@ -33,6 +33,8 @@ pub enum ControlRequest {
     SetOpen(bool, Box<dyn FnOnce(usize) + Send>),
     /// Lists or changes the user accounts.
     Users(UsersRequest, UsersReply),
+    /// Applies an encoded patch of `paxosctl undo`.
+    Patch(Vec<u8>, PatchReply),
     /// Replaces the client port's TLS settings. `None` disables TLS.
     ReplaceTls(Option<ClientTls>),
     /// Replies to the requests already received, then closes all connections.

@@ -81,7 +81,7 @@ enum Action {
     /// commands of `paxosctl`.
     #[command(subcommand)]
     Backup(BackupAction),
-    /// Read old snapshots and log entries. Used by the `history` and `backup` commands of
+    /// Read old snapshots and log entries. Used by the `history`, `undo` and `backup` commands of
     /// `paxosctl`.
     History {
         /// Read the Nth newest `replaced-TIME` directory instead of the node's own data.
@@ -155,6 +155,9 @@ enum HistoryAction {
         #[arg(num_args = 2, value_names = ["SEGMENT", "OFFSET"])]
         cursor: Vec<u64>,
     },
+    /// Send each line of stdin to the running node, as the argument of `admin patch`. Stops at the
+    /// first failure.
+    Patch,
     /// Replay a state and the entries after it from stdin. Needs no settings file.
     Replay {
         /// What to print, as JSON.
@@ -355,6 +358,12 @@ fn run_node(
         }
         Some(Action::Skip { position }) => skipping::skip(&config, position)?,
         Some(Action::Backup(verb)) => run_backup(verb, &config, &path)?,
+        Some(Action::History { action: HistoryAction::Patch, .. }) => {
+            for base64 in std::io::stdin().lines() {
+                let request = Request::Patch { base64: base64? };
+                admin::call(&config.data_dir, &request.operands(), ADMIN_TIMEOUT)?;
+            }
+        }
         Some(Action::History { replaced, action }) => send_history(action, replaced, &config)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -449,7 +458,7 @@ fn send_history(action: HistoryAction, replaced: Option<usize>, config: &NodeCon
             let cursor = cursor.first_chunk().map(|&[segment, offset]| Cursor { segment, offset });
             history.send_log(Slot(slot), cursor, &mut out)
         }
-        HistoryAction::Replay { .. } => unreachable!("handled before the settings are read"),
+        HistoryAction::Patch | HistoryAction::Replay { .. } => unreachable!("it reads no history"),
     }
 }
 

@@ -87,6 +87,7 @@ rules::names! {
     IdleChunksStartSpeculation,
     SpeculationEndsAtFirstEffect,
     SpeculationEndsAtChance,
+    SpeculationEndsAtRemoval,
     OtherNodesCountOnlyEffects,
     SubscriptionBeginsAtApply,
     RingKeepsMessagesWithoutSubscribers,

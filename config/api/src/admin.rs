@@ -36,6 +36,7 @@ pub enum Request {
     ChangeMembers(MemberChange),
     ListUsers,
     ChangeUser { revision: u64, name: String, edit: Edit },
+    Patch { base64: String },
     Chaos(Fault),
     TestAlert { seconds: u64 },
     Silence(SilenceChange),
@@ -171,6 +172,7 @@ impl Request {
                 Edit::DropOldPassword => words!["user", "drop-old-password", revision, name],
                 Edit::Remove => words!["user", "remove", revision, name],
             },
+            Request::Patch { base64 } => words!["patch", base64],
             Request::Chaos(fault) => words!["chaos"; fault.words()],
             Request::TestAlert { seconds } => words!["test-alert", seconds],
             Request::Silence(SilenceChange::Cluster { seconds, operator }) => {
@@ -231,6 +233,7 @@ impl Request {
                 revision: parse_u32("REVISION", revision)?.into(),
                 name: name.into(),
             },
+            ["patch", base64] => Request::Patch { base64: base64.into() },
             ["chaos", ref fault @ ..] => Request::Chaos(Fault::parse(fault)?),
             ["test-alert", seconds] => {
                 Request::TestAlert { seconds: parse_number("SECONDS", seconds, 0..=u64::MAX)? }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::BackupFacts;
 use crate::format::read_name;
+use crate::undo;
 
 /// A point in the log, written `SLOT.STEP`. Each command in a log entry is a step, counting from 1,
 /// and so is each whole transaction or script. Step 0 advances the time, which expires keys.
@@ -92,6 +93,8 @@ pub enum Query {
         /// A slot from which all entries are known to be later, even if they do not exist yet.
         later_from_slot: Option<u64>,
     },
+    /// Plan an undo. The input has [`undo::Instruction`]s after the base.
+    Undo(undo::Query),
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -136,6 +139,9 @@ pub struct Write {
     pub keys: Vec<Key>,
     /// The number of matching keys beyond [`Filter::keys_max`].
     pub omitted_keys: u64,
+    /// About how much data it removed or overwrote in the matching keys, up to this line. What a
+    /// pop returns to its client does not count.
+    pub lost_bytes: u64,
 }
 
 /// All strings are [`printable`](crate::format::printable).

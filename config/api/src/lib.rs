@@ -32,4 +32,5 @@ pub mod shutdown;
 pub mod silence;
 pub mod start_error;
 pub mod status;
+pub mod undo;
 pub mod users;

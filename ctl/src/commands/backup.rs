@@ -12,12 +12,12 @@ use serde_json::json;
 
 use super::history::past::{self, Past};
 use super::history::replay::{Replayer, Source};
-use super::history::time;
 use crate::cluster;
 use crate::error::{Error, Result};
 use crate::error::{file_error, internal};
 use crate::files::backup_file;
 use crate::job::{self, Context};
+use crate::time;
 
 /// Back up the cluster as it is now, or as it was earlier.
 ///

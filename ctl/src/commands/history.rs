@@ -1,10 +1,9 @@
 pub(super) mod past;
 pub(super) mod replay;
-pub(super) mod time;
 
 use std::fmt::Write as _;
 
-use api::format::{group_digits, pluralize};
+use api::format::{group_digits, pluralize, size};
 use api::history::{Filter, Key, Point, Query, Request, Write};
 use deploy::manage::history::Start;
 use serde_json::json;
@@ -14,11 +13,14 @@ use crate::cli::Format;
 use crate::cluster;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
+use crate::time;
 
 const REPLACED_HINT: &str =
     "If the cluster was restored then, --replaced reads the previous one's history";
 /// The number of keys that the table names for one write, unless it is wide.
 const KEYS_MAX: u64 = 10;
+/// Like `KEYS_MAX`, with `--top`.
+const TOP_KEYS_MAX: u64 = 3;
 /// The number of characters that the table shows of one command's arguments, unless it is wide.
 const VALUES_CHARS_MAX: usize = 200;
 
@@ -28,29 +30,18 @@ const VALUES_CHARS_MAX: usize = 200;
 /// Requests that changed nothing are not listed. The table names up to 10 keys per write; `-o wide`
 /// and `-o json` name all of them.
 ///
-/// To undo a write, pass its position to `backup --before`, and the resulting file to
-/// `paxosctl import`.
+/// To find a mistake, start with --top. To take it back, pass its position to `paxosctl undo`.
 ///
 /// The command replays the log on this machine, which needs enough memory for the cluster's data.
 /// It also works while the cluster is down.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Start at this local time, such as `14:05` or `'2026-12-21 14:05'`, or this long ago, such as
-    /// `2h` [default: as far back as the history reaches].
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
-    since: Option<u64>,
-    /// Stop at this time [default: now].
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
-    until: Option<u64>,
-    /// Only keys that match this pattern, as in `SCAN MATCH`. Can be repeated.
-    #[arg(long, value_name = "PATTERN")]
-    key: Vec<String>,
-    /// Only writes by these users.
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
-    user: Vec<String>,
-    /// Only these commands, and the transactions and scripts that executed one of them.
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
-    command: Vec<String>,
+    #[command(flatten)]
+    criteria: Criteria,
+    /// Show only the N writes that removed or overwrote the most data, largest first [default: 10].
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    top: Option<u16>,
     /// Only keys that were removed or have expired. That includes a list whose last element was
     /// popped.
     #[arg(long)]
@@ -62,47 +53,92 @@ pub struct Args {
     source: Source,
 }
 
+/// The options with which `history` and `undo` select writes.
+#[derive(Debug, clap::Args)]
+pub struct Criteria {
+    /// Only writes from this local time on, such as `14:05` (today) or `'2026-12-21 14:05'`, or since
+    /// this long ago, such as `2h`.
+    #[arg(long, value_name = "TIME", value_parser = time::parse_start)]
+    pub since: Option<u64>,
+    /// Only writes up to this time [default: now].
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    pub until: Option<u64>,
+    /// Only keys that match this pattern, as in `SCAN MATCH`. Can be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    key: Vec<String>,
+    /// Only writes by these users.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    user: Vec<String>,
+    /// Only these commands, and the transactions and scripts that executed one of them.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    command: Vec<String>,
+}
+
+impl Criteria {
+    pub fn filter(&self) -> Result<Filter> {
+        let since_ms = self.since.unwrap_or(0);
+        if self.until.is_some_and(|until_ms| since_ms > until_ms) {
+            return Err(Error::usage("--since is later than --until")
+                .because(format!("they mean {}", time::window(since_ms, self.until))));
+        }
+        Ok(Filter {
+            since_ms,
+            until_ms: self.until,
+            users: self.user.clone(),
+            commands: self.command.iter().map(|name| name.replace(' ', "|")).collect(),
+            patterns: self.key.clone(),
+            ..Filter::default()
+        })
+    }
+}
+
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     cluster::ensure_no_selection(context, "all nodes have the same history")?;
-    if args.since.zip(args.until).is_some_and(|(since, until)| since > until) {
-        return Err(Error::usage("--since is later than --until"));
-    }
+    let (since, until, filter) =
+        (args.criteria.since, args.criteria.until, args.criteria.filter()?);
     let inventory = cluster::load_inventory(context)?;
     let fleet = cluster::connect_all(context, &inventory).await;
     let replayer = Replayer::open(&inventory, &fleet, &args.source, context).await?;
     let is_abridged = context.global.output == Format::Table;
-    let query = Query::List(Filter {
-        since_ms: args.since.unwrap_or(0),
-        until_ms: args.until,
-        users: args.user,
-        commands: args.command.iter().map(|name| name.replace(' ', "|")).collect(),
-        patterns: args.key,
-        only_removed: args.removed,
-        with_values: args.values,
-        keys_max: if is_abridged { KEYS_MAX } else { u64::MAX },
-    });
-    let mut table = Table { context, is_abridged, count: 0, last: None };
+    let keys_max = match (args.top, is_abridged) {
+        (Some(_), _) => TOP_KEYS_MAX,
+        (None, true) => KEYS_MAX,
+        (None, false) => u64::MAX,
+    };
+    let (only_removed, with_values) = (args.removed, args.values);
+    let query = Query::List(Filter { only_removed, with_values, keys_max, ..filter });
+    let top = args.top.map(|count| (count.into(), Vec::new()));
+    let mut table = Table { context, is_abridged, top, count: 0, last: None };
     let Searched { first, gaps } =
-        search(&replayer, &query, args.since.unwrap_or(0), &mut table).await?;
+        search(&replayer, &query, since.unwrap_or(0), &mut table).await?;
 
     context.ui.clear_progress();
-    let since = time::format(first.base.time_ms.max(args.since.unwrap_or(0)));
-    if args.since.is_some_and(|since_ms| since_ms < first.base.time_ms) {
+    let found_count = table.count;
+    table.show_top();
+    let since_ms = first.base.time_ms.max(since.unwrap_or(0));
+    let (is_clipped, since) = (since.is_some_and(|ms| ms < since_ms), time::format(since_ms));
+    if is_clipped {
         context.ui.warn(format!("the history reaches back only to {since}. {REPLACED_HINT}"));
     }
     if replayer.history.present.is_none() && args.source.replaced.is_none() {
         context.ui.warn("the cluster has no leader, so its very last writes may be missing");
     }
-    if !context.print_result(
-        json!({ "writes": table.count, "since": since, "is_complete": gaps.is_empty() }),
-    ) {
-        context.ui.say(format!("found {} since {since}", pluralize(table.count, "write")));
-        if table.count > 0 {
-            let replaced = args.source.replaced.map(|number| format!(" --replaced={number}"));
-            let backup = format!("backup{} --before POSITION FILE", replaced.unwrap_or_default());
-            context
-                .ui
-                .say(format!("to save the state before a write: {} {backup}", context.ui.paxosctl));
+    if !context.print_result(json!({
+        "writes": found_count,
+        "since": since,
+        "until": until.map(time::format),
+        "is_complete": gaps.is_empty(),
+    })) {
+        let window = time::window(since_ms, until);
+        context.ui.say(format!("found {} {window}", pluralize(found_count, "write")));
+        let paxosctl = &context.ui.paxosctl;
+        match args.source.replaced {
+            _ if found_count == 0 => {}
+            None => context.ui.say(format!("to take a write back: {paxosctl} undo POSITION")),
+            Some(number) => context.ui.say(format!(
+                "to save the state before a write: {paxosctl} backup --replaced={number} --before \
+                 POSITION FILE"
+            )),
         }
     }
     if gaps.is_empty() {
@@ -159,6 +195,8 @@ async fn search<'a>(
 struct Table<'a> {
     context: &'a Context,
     is_abridged: bool,
+    /// With `--top`: how many writes to show, and the largest ones so far.
+    top: Option<(usize, Vec<Write>)>,
     count: usize,
     /// The position of the last write, and whether it was an expiry.
     last: Option<(Point, bool)>,
@@ -166,9 +204,33 @@ struct Table<'a> {
 
 impl Table<'_> {
     fn show(&mut self, writes: Vec<Write>) {
+        let Some((count_max, largest)) = &mut self.top else { return self.print(writes) };
+        self.count += writes.len();
+        largest.extend(writes.into_iter().filter(|write| write.lost_bytes > 0));
+        largest.sort_by_key(|write| std::cmp::Reverse(write.lost_bytes));
+        largest.truncate(*count_max);
+    }
+
+    fn show_top(&mut self) {
+        if let Some((_, largest)) = &mut self.top {
+            let largest = std::mem::take(largest);
+            self.count = 0;
+            self.print(largest);
+        }
+    }
+
+    /// Starts a row with the column that only `--top` has.
+    fn begin_row(&self, text: &mut String, lost: &str) {
+        if self.top.is_some() {
+            *text += &format!("{lost:>9}  ");
+        }
+    }
+
+    fn print(&mut self, writes: Vec<Write>) {
         let mut text = String::new();
         for write in writes {
             if self.count == 0 && !self.context.is_json() {
+                self.begin_row(&mut text, "LOST");
                 row(&mut text, ["POSITION", "TIME", "USER", "COMMAND", "EFFECT", "DB", "KEY"]);
             }
             let id = Some((write.point, write.request.is_none()));
@@ -195,7 +257,9 @@ impl Table<'_> {
                 (&**user, format!("{command}({})", calls.join(",")))
             }
         };
+        let mut lost = size(write.lost_bytes);
         let mut add = |effect: &str, db: &str, key: &str| {
+            self.begin_row(text, &std::mem::take(&mut lost));
             row(text, [&position, &time, user, &command, effect, db, key]);
         };
         for Key { db, key, effect } in &write.keys {
@@ -234,6 +298,8 @@ fn as_json(write: &Write) -> serde_json::Value {
         "command": request.map(|it| &it.command),
         "calls": request.map_or(&[][..], |it| &it.calls),
         "keys": write.keys,
+        "omitted_keys": write.omitted_keys,
+        "lost_bytes": write.lost_bytes,
     });
     if let Some(request) = request.filter(|it| !it.arguments.is_empty()) {
         json["arguments"] = json!(request.arguments);

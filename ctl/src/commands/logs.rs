@@ -1,6 +1,6 @@
 mod local;
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use deploy::protocol::{LogGap, ReadLogs};
 use deploy::remote::fleet::{Fleet, Member};
@@ -8,11 +8,11 @@ use monitoring::date;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use crate::cli;
 use crate::cluster;
 use crate::cluster::discovery;
 use crate::error::{Error, Result};
 use crate::job::Context;
+use crate::time;
 use crate::ui::Style;
 
 /// Show node logs, merged by time.
@@ -24,8 +24,8 @@ pub struct Args {
     /// [default: 50, or 10000 with --since].
     #[arg(long, value_name = "N")]
     lines: Option<usize>,
-    /// Show lines newer than a duration, such as 15m or 2d, or a timestamp, such as
-    /// 2026-01-02T03:04:05Z. Prints a warning if some of those lines are missing.
+    /// Show lines since this local time, such as `14:05` or `'2026-12-21 14:05'`, or since this long
+    /// ago, such as `15m`. Prints a warning if some of those lines are missing.
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<SystemTime>,
     /// Keep printing new lines until Ctrl-C.
@@ -71,20 +71,8 @@ impl Args {
     }
 }
 
-/// Parses `--since`: either a duration before now, or a timestamp that is not in the future.
-fn parse_since(text: &str) -> Result<SystemTime, &'static str> {
-    let now = SystemTime::now();
-    let time = match cli::duration(text) {
-        Ok(ago) => now.checked_sub(ago).unwrap_or(UNIX_EPOCH),
-        Err(_) => date::parse(text).ok_or(
-            "expected a duration such as 15m or 2d, or a timestamp with a time zone, such as \
-             2026-01-02T03:04:05Z",
-        )?,
-    };
-    if time > now {
-        return Err("this time is in the future; check its time zone and this machine's clock");
-    }
-    Ok(time.max(UNIX_EPOCH))
+fn parse_since(text: &str) -> Result<SystemTime, String> {
+    Ok(UNIX_EPOCH + Duration::from_millis(time::parse_start(text)?))
 }
 
 /// Maximum number of gaps (ranges of missing lines) that a host reports: one if its log starts

@@ -112,6 +112,11 @@ pub(crate) fn run_binary_checked(
     process::check_success(&Command::new("paxos-node"), run_binary(site, arguments, timeout)?)
 }
 
+pub(crate) fn patch(site: &Site, lines: &str, timeout: Duration) -> Result<Output> {
+    let mut command = command(site, running_process(site)?.as_ref())?;
+    site.as_node(|| process::run(command.args(["history", "patch"]), lines, timeout))
+}
+
 /// Fetches `/status` from the running node.
 pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<StatusResponse> {
     let Some(Running { pid, .. }) = running else { return Ok(StatusResponse::Stopped) };

@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Increment this whenever a message changes.
-pub const VERSION: u32 = 17;
+pub const VERSION: u32 = 18;
 /// The first line that `serve` prints consists of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -101,6 +101,7 @@ requests! {
     Connect -> Reachability, needs_lock: false;
     Exec -> Output, needs_lock: false;
     AskNode -> Output, needs_lock: false;
+    SendPatches -> Output, needs_lock: false;
     ReadUsers -> Output, needs_lock: false;
     Download -> Downloaded, needs_lock: false;
     Bootstrap -> (), needs_lock: false;
@@ -151,6 +152,7 @@ impl AnyRequest {
             | AnyRequest::WriteCustomFiles(WriteCustomFiles(Some(text))) => {
                 30 + text.0.len() as u64 / BYTES_PER_SECOND_MIN
             }
+            AnyRequest::SendPatches(it) => 120 + it.0.0.len() as u64 / BYTES_PER_SECOND_MIN,
             AnyRequest::Wipe(_) | AnyRequest::ReadUsers(_) => 3600,
             // Effectively unlimited: a stalled download is aborted much earlier, and `logs -f` runs
             // until the user interrupts it.

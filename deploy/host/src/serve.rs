@@ -180,6 +180,7 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         AnyRequest::AskNode(it) => respond_with(it, |it| {
             node::run_binary(site, &it.arguments, Duration::from_secs(it.seconds))
         }),
+        AnyRequest::SendPatches(it) => respond_with(it, |it| node::patch(site, &it.0.0, timeout)),
         AnyRequest::ReadUsers(it) => respond_with(it, |it| data::read_users(site, &it, timeout)),
         AnyRequest::Download(it) => {
             respond_with(it, |it| node::download(site, &it.arguments, send))

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use api::history::{Base, Index, Piece};
 use futures_util::future::join;
+use paxos_host::protocol::{Secret, SendPatches};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
+use super::admin::{self, Rejection};
 use super::backup::{ensure_same_name, first_unchosen_slot};
 use crate::discovery::cluster_state;
 use crate::error::{Error, Kind, Result};
@@ -133,15 +135,20 @@ impl History {
         member.session.download(ACTION, arguments, out, &on_received).await.map(drop)
     }
 
+    pub fn log_from(&self, slot: u64) -> LogReader<'_> {
+        LogReader {
+            history: self,
+            end: LogEnd { next_slot: slot, errors: Vec::new() },
+            end_slot: self.end_slot(),
+            current: None,
+            buffer: vec![0; PIECE_BYTES_MAX],
+        }
+    }
+
     /// Writes the log from slot `from` to `out`, until it ends or no host has the next slot. Calls
     /// `on_sent` with the next slot after each piece.
     pub async fn send_log(&self, from: u64, out: Sink<'_>, on_sent: impl Fn(u64)) -> LogEnd {
-        let mut reader = LogReader {
-            history: self,
-            end: LogEnd { next_slot: from, errors: Vec::new() },
-            current: None,
-            buffer: vec![0; PIECE_BYTES_MAX],
-        };
+        let mut reader = self.log_from(from);
         let mut piece = reader.next_piece().await;
         while let Some(records) = piece {
             let next_slot = reader.end.next_slot;
@@ -157,21 +164,39 @@ impl History {
     }
 }
 
-struct LogReader<'a> {
+/// Makes a node apply the patches of an undo, one per line. Returns why it has stopped early.
+pub async fn send_patches(member: &Member, lines: String) -> Result<Option<Rejection>> {
+    Ok(Rejection::of(&member.call("change the data", SendPatches(Secret(lines))).await?))
+}
+
+pub struct LogReader<'a> {
     history: &'a History,
-    end: LogEnd,
+    pub end: LogEnd,
+    /// No piece is requested for this slot or a later one.
+    pub end_slot: u64,
     /// The index of the host that sent the last piece, and where that host continues.
     current: Option<(usize, [u64; 2])>,
     buffer: Vec<u8>,
 }
 
 impl LogReader<'_> {
+    /// Moves `end_slot` past all writes that have been acknowledged by now. Returns the leader.
+    pub async fn extend(&mut self, fleet: &Fleet) -> Result<Member> {
+        let (leader, status) = admin::await_leader(fleet, ACTION).await?;
+        if status.cluster_uuid != self.history.cluster_uuid() {
+            let error = leader.session.error(Kind::Guard, ACTION);
+            return Err(error.because("the leader belongs to another cluster than the history"));
+        }
+        self.end_slot = first_unchosen_slot(&leader, ACTION).await?;
+        Ok(leader)
+    }
+
     /// Returns the records of the next piece, from any host that has it.
-    async fn next_piece(&mut self) -> Option<Vec<u8>> {
+    pub async fn next_piece(&mut self) -> Option<Vec<u8>> {
         let History { hosts, present, .. } = self.history;
         let next_slot = self.end.next_slot;
         let poll = Poll::within(LATEST_SLOTS_TIMEOUT, POLL_INTERVAL);
-        while next_slot < self.history.end_slot() {
+        while next_slot < self.end_slot {
             self.end.errors.clear();
             let current = self.current.take().map(|(host, cursor)| (host, Some(cursor)));
             for (host, cursor) in current.into_iter().chain((0..hosts.len()).map(|it| (it, None))) {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use api::admin::Request;
 use api::users::{Edit, NodeUsers, User, UserList, fingerprint};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use config::NodeConfig;
 use hex::FromHex;
 use paxos::{Now, Slot};
@@ -36,12 +37,13 @@ use tokio::sync::mpsc;
 use super::ConsensusThread;
 use crate::client_tls::ClientTls;
 use crate::disk::ADMIN_SOCKET;
-use crate::exchange::UsersReply;
+use crate::exchange::{PatchFailure, PatchReply, UsersReply};
 use crate::mailboxes::ControlRequest;
 use crate::os::{clock, sockets};
 use crate::settings;
 
-const LINE_LEN_MAX: u64 = 64 << 10;
+/// Leaves room for a patch.
+const LINE_LEN_MAX: u64 = 768 << 10;
 const CONNECTIONS_MAX: usize = 16;
 /// Timeout for receiving a request and for sending its reply. Executing the request has no timeout.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -187,7 +189,10 @@ async fn execute(line: &str, requests: &mpsc::Sender<AdminRequest>) -> Result<Va
 
 /// Submits a request to the event loop and waits for the reply.
 pub async fn submit(request: Request, requests: &mpsc::Sender<AdminRequest>) -> Result<Value> {
-    tracing::info!(words = ?request.redacted_words(), "admin request");
+    // One undo can have thousands of patches.
+    if !matches!(request, Request::Patch { .. }) {
+        tracing::info!(words = ?request.redacted_words(), "admin request");
+    }
     let (reply, mut replied) = mpsc::unbounded_channel();
     // Ignore a send error: it means that the event loop has exited, which the next line reports to
     // the client.
@@ -267,6 +272,11 @@ impl ConsensusThread {
                 self.setup.mailboxes.request(users_control_request(change, reply.clone()));
                 return Ok(None);
             }
+            Request::Patch { base64 } => {
+                let patch = BASE64_STANDARD.decode(base64).context("invalid BASE64")?;
+                self.setup.mailboxes.request(patch_control_request(patch, reply.clone()));
+                return Ok(None);
+            }
             Request::Chaos(fault) => self.inject(now, &fault)?,
             Request::Snapshot { below } => {
                 let below = Slot(below);
@@ -306,6 +316,18 @@ fn users_control_request(request: UsersRequest, reply: Reply) -> ControlRequest 
         });
     });
     ControlRequest::Users(request, response)
+}
+
+fn patch_control_request(patch: Vec<u8>, reply: Reply) -> ControlRequest {
+    let response = PatchReply(Box::new(move |outcome| {
+        // Ignore errors: they only mean that the admin client disconnected.
+        let _ = reply.send(match outcome {
+            Ok(()) => Ok(json!({ "applied": true })),
+            Err(PatchFailure::TryAgain(why)) => Err(try_again(why)),
+            Err(PatchFailure::Final(why)) => Err(anyhow!(why)),
+        });
+    }));
+    ControlRequest::Patch(patch, response)
 }
 
 /// Validates an admin request to change a Redis user, and converts it for the data thread.

@@ -7,7 +7,9 @@ use paxos::{NodeId, Now, Slot};
 use rand::RngCore;
 use rules::rule;
 use store::activity::CallLog;
-use store::apply::{Applied, EntryMetadata, LogCommand, Origin, Output, PREFETCH_BATCH_SIZE, Run};
+use store::apply::{
+    Applied, EntryMetadata, LogCommand, Origin, Output, PREFETCH_BATCH_SIZE, PatchError, Run,
+};
 use store::commands::{LocalReply, Transaction};
 use store::resp::{Command, Reply, ReplyWriter};
 use store::{Applying, Limit, PartOutcome, Reading, TooManySessions};
@@ -292,7 +294,6 @@ impl Data {
                 self.record_for_fairness(current, first, usize::MAX);
                 self.clients.complete_with_end(id);
             }
-            Applied::Rejected => self.reject_for_full_disks(current),
             Applied::Part(PartOutcome::Complete(write)) => {
                 self.apply_command(current, Command::decode(&write))
             }
@@ -307,6 +308,14 @@ impl Data {
                 let (clients, request) = (&mut self.clients.table, current.request.take());
                 self.users.finish_request(clients, &self.store, outcome, request);
             }
+            Applied::Patch(_, outcome) => {
+                self.propagate_changes(None);
+                self.finish_patch(current.request.take(), outcome);
+            }
+            Applied::Rejected if matches!(current.kind(), Some(RequestKind::Patch(_))) => {
+                self.finish_patch(current.request.take(), Err(PatchError::Limit(Limit::Disk)));
+            }
+            Applied::Rejected => self.reject_for_full_disks(current),
             Applied::Subscribers { has_effect } => {
                 let (clients, request) = (&mut self.clients, current.request.take());
                 self.pubsub.finish_update(clients, &mut self.store, has_effect, request);

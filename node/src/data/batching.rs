@@ -11,7 +11,7 @@ use store::resp::Command;
 
 use self::long_writes::LongWrite;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
-use crate::exchange::{ToConsensus, UsersReply};
+use crate::exchange::{PatchReply, ToConsensus, UsersReply};
 use crate::log::batch::{BatchBuilder, Mode, SMALL_BATCHES_PER_BATCH};
 
 /// A batch is full once applying it takes this many [steps](store::STEP_BYTES) (units of work),
@@ -53,6 +53,8 @@ pub(super) enum RequestKind {
     Update(Update),
     /// An operator's request concerning the users (`users.rs`).
     Users(UsersReply),
+    /// A part of an operator's undo (`patches.rs`).
+    Patch(PatchReply),
 }
 
 /// A change to this node's subscriber counts (`pubsub.rs`).

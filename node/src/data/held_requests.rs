@@ -10,6 +10,7 @@ use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{ClientRequest, HeldRequest};
 use super::hold::Hold;
 use super::route::{Route, unconfirmed_hold_reason};
+use crate::exchange::PatchFailure;
 
 impl Data {
     /// Retries the held (waiting) requests, one connection at a time.
@@ -143,6 +144,9 @@ impl Data {
             RequestKind::Users(responder) => {
                 responder.send(Err(UsersError::TryAgain(UNKNOWN.into())))
             }
+            RequestKind::Patch(responder) => (responder.0)(Err(PatchFailure::TryAgain(
+                "this node got no reply from a leader".into(),
+            ))),
             RequestKind::Write
             | RequestKind::Blocks
             | RequestKind::MixedChunk(_)

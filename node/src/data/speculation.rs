@@ -9,6 +9,9 @@
 //! So does a command that depends on chance, whatever its outcome. Keeping the outcomes without an
 //! effect and repeating the others would make effects rarer than they should be.
 //!
+//! And so does a command such as `DEL` that finds nothing, because `paxosctl undo` must not bring back
+//! what it was meant to remove.
+//!
 //! Speculation does not use up the chunk's number. If the connection breaks, the gateway finds that
 //! the chunk was not executed, and resends the commands that have no reply yet.
 
@@ -89,6 +92,7 @@ impl Data {
         let has_no_effect = speculation.copy.effect_count() == self.store.effect_count();
         if !required!(SpeculationEndsAtFirstEffect, has_no_effect)
             || rule!(SpeculationEndsAtChance, log.depends_on_chance())
+            || rule!(SpeculationEndsAtRemoval, log.matters_to_undo())
         {
             return false;
         }

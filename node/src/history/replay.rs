@@ -2,10 +2,11 @@
 //! node does, and the state hashes that the cluster has confirmed prove that.
 
 use std::collections::VecDeque;
-use std::io::{BufRead, Write};
+use std::io::{BufRead, Read, Write};
 
 use anyhow::{Context, Result, bail, ensure};
 use api::history::{Output, Point, Query};
+use api::undo::Instruction;
 use paxos::{Ballot, Record, Slot, Value};
 use store::PartOutcome;
 use store::activity::CallLog;
@@ -13,6 +14,7 @@ use store::apply::{self, Applied, EntryMetadata, LogCommand, Origin, PREFETCH_BA
 use store::resp::{Command, ReplyWriter};
 
 use super::listing::{Executed, Listing, print};
+use super::undo::Undo;
 use crate::consensus::RestoredState;
 use crate::log::batch::BatchedCommand;
 use crate::log::entry::Entry;
@@ -31,10 +33,12 @@ pub fn run(query: Query, input: &mut impl BufRead, out: &mut impl Write) -> Resu
     print(out, &Output::Loaded)?;
     let time_ms = state.store.time_ms().saturating_add_signed(state.store.wall_offset_ms());
     let listing = if let Query::List(filter) = &query { Some(Listing::new(filter)) } else { None };
+    let undo = if let Query::Undo(query) = &query { Some(Undo::new(query)) } else { None };
     let mut replay = Replay {
         state,
         query: &query,
         listing,
+        undo,
         point: Point::default(),
         time_ms,
         hashes: VecDeque::new(),
@@ -42,6 +46,9 @@ pub fn run(query: Query, input: &mut impl BufRead, out: &mut impl Write) -> Resu
         target: None,
         out,
     };
+    if replay.undo.is_some() {
+        return replay.follow_instructions(input);
+    }
     let ending = replay.read(input)?;
     let Replay { target, out, state, .. } = replay;
     drop(state);
@@ -73,6 +80,7 @@ struct Replay<'a, W> {
     state: RestoredState,
     query: &'a Query,
     listing: Option<Listing<'a>>,
+    undo: Option<Undo<'a>>,
     /// The step that is being executed, and the wall time of its entry.
     point: Point,
     time_ms: u64,
@@ -85,6 +93,26 @@ struct Replay<'a, W> {
 }
 
 impl<W: Write> Replay<'_, W> {
+    /// Serves `paxosctl undo`, until it closes the input.
+    fn follow_instructions(&mut self, input: &mut impl BufRead) -> Result<()> {
+        let mut line = String::new();
+        loop {
+            self.out.flush()?;
+            line.clear();
+            if input.read_line(&mut line)? == 0 {
+                return Ok(());
+            }
+            let undo = self.undo.as_mut().expect("the query is an undo");
+            match serde_json::from_str(&line)? {
+                Instruction::Replay(bytes) => _ = self.read(&mut input.take(bytes))?,
+                Instruction::Plan(with_keys) => {
+                    undo.plan(&self.state.store, with_keys, self.out)?
+                }
+                Instruction::Patch => undo.patch(&self.state.store, self.out)?,
+            }
+        }
+    }
+
     /// Applies records until the query is answered. Returns the reason if it cannot be.
     fn read(&mut self, input: &mut impl BufRead) -> Result<Option<Output>> {
         loop {
@@ -220,16 +248,21 @@ impl<W: Write> Replay<'_, W> {
 
     fn apply_command(&mut self, origin: Origin, command: Command<'_>) -> Result<()> {
         let mut run = Run::new(origin, LogCommand::decode(command));
-        while run.next_name().is_some() {
+        while let Some(name) = run.next_name() {
             self.point.step += 1;
             if matches!(self.query, Query::Before(point) if *point == self.point) {
                 // The backup has part of this slot, so a restored cluster must not use it again.
                 self.keep(self.point.slot + 1);
             }
-            let log = CallLog::default();
+            let log = match &mut self.undo {
+                Some(undo) => {
+                    undo.begin_step(&mut self.state.store, (self.point, self.time_ms), name)
+                }
+                None => CallLog::default(),
+            };
             let output = apply::Output {
                 reply: &mut self.reply,
-                reply_bytes_max: 0,
+                reply_bytes_max: if self.undo.is_some() { usize::MAX } else { 0 },
                 local_replies: &[],
                 log: &log,
             };
@@ -239,6 +272,7 @@ impl<W: Write> Replay<'_, W> {
                 }
                 Applied::Write(command, _)
                 | Applied::Transaction { command, .. }
+                | Applied::Patch(command, _)
                 | Applied::EmptyAttempt(command) => {
                     self.end_step(Some(Executed { user_id: origin.sender.user_id, command, log }))?;
                 }
@@ -251,7 +285,12 @@ impl<W: Write> Replay<'_, W> {
     fn end_step(&mut self, executed: Option<Executed<'_>>) -> Result<()> {
         // Nobody subscribes to a replay.
         drop(self.state.store.take_messages());
-        let Some(listing) = &mut self.listing else { return Ok(()) };
-        listing.add(&mut self.state.store, (self.point, self.time_ms), executed, self.out)
+        let (store, at) = (&mut self.state.store, (self.point, self.time_ms));
+        match (&mut self.listing, &mut self.undo, executed) {
+            (Some(listing), _, executed) => listing.add(store, at, executed, self.out)?,
+            (_, Some(undo), Some(executed)) => undo.end_step(store, at, executed),
+            _ => {}
+        }
+        Ok(())
     }
 }

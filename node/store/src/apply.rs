@@ -10,9 +10,12 @@
 
 mod forecast;
 mod log_command;
+pub(crate) mod patch;
 mod put_back;
 
 pub use log_command::{ChunkHead, ChunkKind, DryRun, LogCommand, LoggedChunk, SessionAction};
+pub use patch::{PATCH_SINCE, Patch, PatchError};
+pub(crate) use put_back::reply_words;
 pub use put_back::{PUT_BACK_SINCE, Pop};
 
 use rules::rule;
@@ -112,6 +115,8 @@ pub enum Applied<'a> {
     Subscribers {
         has_effect: bool,
     },
+    /// A [`Patch`] was applied or rejected. Reply to the operator.
+    Patch(Command<'a>, Result<(), PatchError>),
     SessionOpened(Result<(), TooManySessions>),
     Settled(ChunkId, Settled),
     SessionsCleared,
@@ -211,6 +216,7 @@ impl<'a> Run<'a> {
                 | LogCommand::PutBack { push: command, .. }
                 | LogCommand::Part(command)
                 | LogCommand::Users(command)
+                | LogCommand::Patch(command)
                 | LogCommand::Subscribers(command)
                 | LogCommand::Chunk(LoggedChunk { first: command, .. }),
             ) => command.name(),
@@ -263,6 +269,7 @@ impl<'a> Run<'a> {
             LogCommand::Users(request) => {
                 Applied::Users(store.apply_users_request(applying, request))
             }
+            LogCommand::Patch(patch) => Applied::Patch(patch, store.apply_patch(applying, patch)),
             LogCommand::Subscribers(update) => Applied::Subscribers {
                 has_effect: store.update_subscribers(applying, node, update),
             },

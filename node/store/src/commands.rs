@@ -59,9 +59,14 @@ pub use blocking::{AwaitedKey, BlockingCall, Readiness};
 pub use blocks::{Block, BlockReader};
 pub use cluster::{moved_error, split_address};
 pub use entry_points::Cost;
+pub(crate) use execute::run;
+pub(crate) use list::chunks::End;
+pub(crate) use list::edits::{ListEdit, remove_popped};
 pub use pubsub::SubscriberUpdate;
 pub use scripting::clear_compiled_scripts;
+pub(crate) use scripting::library_source;
 pub use sentinel::switch_master_messages;
+pub(crate) use stream::edits::{StreamEdit, xadd_with_id};
 pub use transaction::{LocalReply, Transaction, Watch};
 pub use unsupported::{OMISSIONS, Omission, omission};
 

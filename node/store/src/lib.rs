@@ -12,6 +12,7 @@
 //!   for commands.
 //! - `spec`: the structure of a command table entry.
 //! - [`activity`]: what a node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
+//! - [`revert`]: plans `paxosctl undo` during a replay of the log.
 //! - [`commands`]: one file for each group of Redis commands. `commands/hash.rs` is a complete
 //!   example of a data type.
 
@@ -23,6 +24,7 @@ mod budget;
 pub mod commands;
 mod keyspace;
 mod permissions;
+pub mod revert;
 #[cfg(debug_assertions)]
 mod rule;
 mod spec;

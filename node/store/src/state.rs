@@ -253,6 +253,11 @@ impl Store {
         self.keyspace.take_audit(self.time_ms, self.wall_offset_ms)
     }
 
+    /// Whether [`Store::take_audit`] would return any change.
+    pub fn has_audited_changes(&self) -> bool {
+        self.keyspace.audit.as_ref().is_some_and(|audit| !audit.is_empty())
+    }
+
     /// Whether a key was modified after log slot `slot`. May return a false positive, because
     /// several keys share each bucket of the `WATCH` table.
     pub fn may_have_changed_after(&self, key: KeyId, slot: u64) -> bool {
@@ -315,6 +320,12 @@ impl Store {
         {
             self.wall_offset_ms = wall_offset_ms;
         }
+    }
+
+    /// Adopts another store's time, version and hash secret, without removing expired keys.
+    pub(crate) fn follow(&mut self, other: &Store) {
+        (self.time_ms, self.wall_offset_ms) = (other.time_ms, other.wall_offset_ms);
+        (self.version, self.keyspace.secret) = (other.version, other.keyspace.secret);
     }
 
     pub(crate) fn has_expired(&self, expires: ExpiresAt) -> bool {

@@ -21,14 +21,13 @@ pub(super) fn next_slot(rig: &Rig) -> u64 {
 #[test]
 pub(crate) fn polling_does_not_enter_the_log() {
     let mut rig = Rig::new();
-    rig.ask_directly(&format!("{RELEASE} nobody; SET lock owner; SADD set a"));
+    rig.ask_directly(&format!("{RELEASE} nobody; SET lock owner"));
     poll(&mut rig);
     let slot = next_slot(&rig);
     for (commands, replies) in [
         ("SET lock other NX", "$-1"),
         ("LMOVE empty taken LEFT RIGHT", "$-1"),
-        ("ZPOPMIN empty; GET lock; DEL empty", "*0 $owner :0"),
-        ("SADD set a", ":0"),
+        ("ZPOPMIN empty; GET lock; SPOP empty", "*0 $owner $-1"),
         ("MULTI; GET lock; RPOP empty; EXEC", "+OK +QUEUED +QUEUED *2 $owner $-1"),
         (&format!("{RELEASE} other"), "$-1"),
     ] {
@@ -41,6 +40,20 @@ pub(crate) fn polling_does_not_enter_the_log() {
     let (slot, shared_count) = (next_slot(&rig), rig.shared_count());
     assert_eq!(rig.ask_both("RPOP empty", "SETNX lock other"), ["$-1", ":0"]);
     assert_eq!((next_slot(&rig), rig.shared_count()), (slot, shared_count + 2));
+}
+
+/// The element may be missing only by mistake. An undo must then not bring it back.
+#[test]
+pub(crate) fn removal_of_a_missing_element_enters_the_log() {
+    let mut rig = Rig::new();
+    rig.ask_directly("SADD set a");
+    let script = "EVAL return(redis.call('HDEL','unacked','job')) 0";
+    for command in ["DEL missing", "LREM working 1 job", "SADD set a", script] {
+        poll(&mut rig);
+        let slot = next_slot(&rig);
+        assert_eq!(rig.ask(command), ":0");
+        assert!(next_slot(&rig) > slot, "{command}");
+    }
 }
 
 #[test]

@@ -36,6 +36,7 @@ fn recorded() -> Vec<(&'static str, Request)> {
         ("snapshot|4711", Request::Snapshot { below: 4711 }),
         ("scrub", Request::Scrub),
         ("scrub|slowly", Request::ScrubSlowly),
+        ("patch|AAE=", Request::Patch { base64: "AAE=".into() }),
         ("stop", Request::Stop),
         ("members", Request::ListMembers),
         ("member|export", Request::ExportMembers),

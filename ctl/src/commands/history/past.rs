@@ -6,9 +6,10 @@ use deploy::manage::backup::CopiedSnapshot;
 use deploy::manage::history::{LogEnd, Sink, Start};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 
+use super::REPLACED_HINT;
 use super::replay::{Backup, Ending, Replayer, count_until, describe, exit_error};
-use super::{REPLACED_HINT, time};
 use crate::error::{Error, Kind, Result, internal};
+use crate::time;
 
 #[derive(Clone, Copy)]
 pub enum Past {

@@ -11,14 +11,14 @@ use deploy::progress::Progress;
 use deploy::remote::fleet::Fleet;
 use hosts::Inventory;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use super::time;
 use crate::error::{Error, Kind, Result, internal};
 use crate::job::{self, Context};
+use crate::time;
 use crate::ui::Unit;
 
-const ACTION: &str = "replay the history on this machine";
+pub const ACTION: &str = "replay the history on this machine";
 
 /// The option that selects whose history to read.
 #[derive(Debug, clap::Args)]
@@ -33,7 +33,7 @@ pub struct Source {
 pub struct Replayer<'a> {
     pub history: History,
     context: &'a Context,
-    progress: Progress,
+    pub progress: Progress,
 }
 
 pub(super) enum Ending {
@@ -75,18 +75,7 @@ impl<'a> Replayer<'a> {
         query: &Query,
         mut show: impl FnMut(Vec<Write>),
     ) -> Result<Ending> {
-        let mut command = Command::new(default_binary()?);
-        command.args([
-            "history",
-            "replay",
-            &serde_json::to_string(query).map_err(internal(ACTION))?,
-        ]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.kill_on_drop(true).spawn().map_err(internal(ACTION))?;
-        let mut input = process.stdin.take().expect("stdin was piped");
-        let mut output =
-            BufReader::with_capacity(1 << 20, process.stdout.take().expect("stdout was piped"));
-
+        let (process, mut input, mut output) = spawn(query)?;
         let (mut sent, mut is_loaded) = (None, false);
         let feed = async {
             sent = Some(match self.history.send_base(start, &mut input, &self.progress).await {
@@ -163,8 +152,19 @@ impl<'a> Replayer<'a> {
     }
 }
 
+/// Starts a replay, and returns it with its input and output.
+pub fn spawn(query: &Query) -> Result<(Child, ChildStdin, BufReader<ChildStdout>)> {
+    let mut command = Command::new(default_binary()?);
+    command.args(["history", "replay", &serde_json::to_string(query).map_err(internal(ACTION))?]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut process = command.kill_on_drop(true).spawn().map_err(internal(ACTION))?;
+    let input = process.stdin.take().expect("stdin was piped");
+    let output = process.stdout.take().expect("stdout was piped");
+    Ok((process, input, BufReader::with_capacity(1 << 20, output)))
+}
+
 /// Waits for the replay to exit, and returns why it failed.
-pub(super) async fn exit_error(process: Child) -> Option<Error> {
+pub async fn exit_error(process: Child) -> Option<Error> {
     let output = match process.wait_with_output().await {
         Ok(output) => output,
         Err(error) => return Some(internal(ACTION)(error)),
@@ -183,12 +183,12 @@ pub(super) async fn exit_error(process: Child) -> Option<Error> {
 }
 
 /// Returns the position and the time of a base.
-pub(super) fn describe(start: Start<'_>) -> String {
+pub fn describe(start: Start<'_>) -> String {
     format!("{} ({})", Point { slot: start.base.below, step: 0 }, time::format(start.base.time_ms))
 }
 
 /// Returns how many of the bases are not later than `time_ms`. Wall time can go backwards, so the
 /// first later base ends them.
-pub(super) fn count_until(starts: &[Start<'_>], time_ms: u64) -> usize {
+pub fn count_until(starts: &[Start<'_>], time_ms: u64) -> usize {
     starts.iter().take_while(|start| start.base.time_ms <= time_ms).count()
 }

@@ -184,6 +184,11 @@ pub struct AskNode {
     pub seconds: u64,
 }
 
+/// Passes these lines to `paxos-node history patch`. The chain of the patches makes the operator
+/// lock unnecessary.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SendPatches(pub Secret);
+
 /// Runs `paxos-node backup users` on a directory with a node's data, as the node's account. Unlike
 /// [`AskNode`], this needs no deployment, and can use a newer release than the one that wrote the
 /// data.

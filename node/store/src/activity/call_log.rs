@@ -8,6 +8,8 @@ use smallvec::SmallVec;
 use crate::budget::Limit;
 use crate::keyspace::{DATABASES, KeyList};
 use crate::resp::{Command, CommandBuf};
+use crate::revert::matters_without_effect;
+use crate::revert::trace::Tracer;
 
 /// Commands longer than this are recorded only in truncated form (see [`shortened`]).
 const UNSHORTENED_BYTES_MAX: usize = 64 << 10;
@@ -60,6 +62,7 @@ pub struct CallLog {
     read_keys: Option<Box<RefCell<KeyList>>>,
     rejection: Cell<Option<Limit>>,
     depends_on_chance: Cell<bool>,
+    pub(crate) tracer: Option<Box<RefCell<Tracer>>>,
 }
 
 #[derive(Default)]
@@ -125,6 +128,7 @@ impl CallLog {
             read_keys: None,
             rejection: None.into(),
             depends_on_chance: false.into(),
+            tracer: None,
         }
     }
 
@@ -157,6 +161,11 @@ impl CallLog {
     /// transaction or script.
     pub fn command_names(&self) -> Vec<&'static str> {
         self.calls.borrow().totals.iter().map(|(name, _)| *name).collect()
+    }
+
+    /// Whether the request must be in the log even if it has changed nothing.
+    pub fn matters_to_undo(&self) -> bool {
+        self.calls.borrow().totals.iter().any(|(name, _)| matters_without_effect(name))
     }
 
     /// Counts the running script's command as failed. That command returns no error itself, because

@@ -7,6 +7,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
+use super::Patch;
 use crate::commands::{LocalReply, SubscriberUpdate};
 use crate::resp::gateway::{ChunkId, SessionId};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, put_word};
@@ -25,6 +26,8 @@ pub enum LogCommand<'a> {
     Part(Command<'a>),
     /// A [`UsersRequest::command`].
     Users(Command<'a>),
+    /// A [`Patch::command`].
+    Patch(Command<'a>),
     /// A [`SubscriberUpdate`].
     Subscribers(Command<'a>),
     OpenSession(SessionId),
@@ -116,6 +119,7 @@ impl<'a> LogCommand<'a> {
             _ if command.is_empty() => LogCommand::Rejected,
             Part::NAME => LogCommand::Part(command),
             UsersRequest::NAME => LogCommand::Users(command),
+            Patch::NAME => LogCommand::Patch(command),
             SubscriberUpdate::NAME => LogCommand::Subscribers(command),
             SESSION => match command.words().nth(1).and_then(|it| borsh::from_slice(it).ok()) {
                 Some(SessionAction::Open(session)) => LogCommand::OpenSession(session),

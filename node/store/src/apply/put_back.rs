@@ -46,9 +46,8 @@ impl Pop {
 
     /// Returns the write that reverses a pop with this reply, or `None` if the pop took nothing. A
     /// member that has been added again meanwhile keeps its newer score.
-    pub fn reverse(self, mut reply: &[u8]) -> Option<CommandBuf> {
-        let mut words = Vec::new();
-        flatten(Reply::take(&mut reply)?, &mut words);
+    pub fn reverse(self, reply: &[u8]) -> Option<CommandBuf> {
+        let words = reply_words(reply);
         let (key, taken) = words.split_first()?;
         let mut push = match self {
             Pop::Left => CommandBuf::of([&b"LPUSH"[..], key]),
@@ -63,12 +62,18 @@ impl Pop {
     }
 }
 
-/// Appends the strings and scores in a reply to `words`.
+/// Returns the strings and scores in an encoded reply.
+pub(crate) fn reply_words(mut reply: &[u8]) -> Vec<bytes::Bytes> {
+    let mut words = Vec::new();
+    flatten(Reply::take(&mut reply).unwrap_or(Reply::Null), &mut words);
+    words
+}
+
 fn flatten(reply: Reply, words: &mut Vec<bytes::Bytes>) {
     match reply {
         Reply::Bulk(word) => words.push(word),
         Reply::Double(score) => words.push(format!("{score:e}").into()),
-        Reply::Array(items) => {
+        Reply::Array(items) | Reply::Set(items) => {
             for item in items {
                 flatten(item, words);
             }

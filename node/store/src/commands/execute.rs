@@ -5,6 +5,7 @@ use super::acl::ensure_permitted;
 use super::{check, check_version};
 use crate::budget::Limit;
 use crate::resp::{Command, Reply, ReplyWriter};
+use crate::revert::trace::intercept;
 use crate::spec::{Access, Handler, Spec};
 use crate::state::{Db, Execution, Outcome, Stop, Store, View, error};
 
@@ -17,7 +18,7 @@ pub(super) fn find(store: &Store, command: Command<'_>) -> Result<&'static Spec,
 }
 
 /// Executes a read or a write. On error, the store is unchanged and no reply has been written.
-pub(super) fn run(
+pub(crate) fn run(
     store: &mut Store,
     execution: &Execution,
     command: Command<'_>,
@@ -35,8 +36,25 @@ pub(super) fn run_found(
     command: Command<'_>,
     reply: &mut ReplyWriter,
 ) -> Outcome {
+    let Some(tracer) = &execution.log().tracer else {
+        return run_untraced(store, execution, spec, command, reply);
+    };
+    intercept(tracer, execution, (spec, command), reply, &mut |reply| {
+        let count_before = store.keyspace.recorded_count();
+        let outcome = run_untraced(store, execution, spec, command, reply);
+        (outcome, store.keyspace.has_changed_data_since(count_before))
+    })
+}
+
+fn run_untraced(
+    store: &mut Store,
+    execution: &Execution,
+    spec: &'static Spec,
+    command: Command<'_>,
+    reply: &mut ReplyWriter,
+) -> Outcome {
     let Handler::Write(write) = spec.handler else {
-        return read(View { store, execution }, spec, command, reply);
+        return read_untraced(View { store, execution }, spec, command, reply);
     };
     ensure_permitted(View { store, execution }, spec, command)?;
     let start = reply.len_bytes();
@@ -63,6 +81,20 @@ pub(super) fn run_found(
 
 /// Like [`run`], but returns an error for a write.
 pub(super) fn read(
+    view: View<'_>,
+    spec: &'static Spec,
+    command: Command<'_>,
+    reply: &mut ReplyWriter,
+) -> Outcome {
+    let Some(tracer) = &view.execution.log().tracer else {
+        return read_untraced(view, spec, command, reply);
+    };
+    intercept(tracer, view.execution, (spec, command), reply, &mut |reply| {
+        (read_untraced(view, spec, command, reply), false)
+    })
+}
+
+fn read_untraced(
     view: View<'_>,
     spec: &'static Spec,
     command: Command<'_>,

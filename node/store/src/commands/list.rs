@@ -1,6 +1,7 @@
 //! List commands. `list/chunks.rs` describes how lists are stored.
 
 pub(super) mod chunks;
+pub(super) mod edits;
 mod labels;
 
 use std::ops::Range;

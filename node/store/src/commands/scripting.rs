@@ -15,6 +15,7 @@ use std::rc::Rc;
 use self::calls::Target;
 use self::compiled::CompiledScript;
 pub use self::compiled::clear_compiled_scripts;
+pub(crate) use self::libraries::source as library_source;
 use self::run::{Arguments, Callee, run};
 use super::prelude::*;
 use crate::keyspace::{FUNCTIONS, LIBRARIES, SCRIPTS};

@@ -5,6 +5,7 @@ mod claim;
 mod counters;
 mod deletion;
 mod editor;
+pub(super) mod edits;
 mod entries;
 mod groups;
 mod id;

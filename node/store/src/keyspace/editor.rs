@@ -54,6 +54,13 @@ impl OldElement {
         }
     }
 
+    pub(super) fn get(&self) -> Option<Element<'_>> {
+        match self {
+            OldElement::Missing(_) => None,
+            OldElement::Present(element) => Some(element.get()),
+        }
+    }
+
     pub(super) fn name(&self) -> &[u8] {
         match self {
             OldElement::Missing(name) => name,

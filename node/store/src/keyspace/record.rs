@@ -314,6 +314,13 @@ impl Record {
         }
     }
 
+    /// Like [`Record::memory_bytes`], but includes the entries in the indexes of its database.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        let index_count =
+            usize::from(!self.expires().is_never()) + usize::from(self.expiring_hash().is_some());
+        self.memory_bytes() + (1 + index_count) * ENTRY_BYTES
+    }
+
     /// Whether the value may stay in memory after this record is dropped, because a copy still
     /// references it.
     pub(crate) fn may_be_shared(&self) -> bool {

@@ -13,7 +13,7 @@ use super::effects::{KeyId, Publication};
 use super::expires::ExpiresAt;
 use super::record::{Form, Record, Value};
 use super::table::{Position, free};
-use super::{DATABASES, Keyspace};
+use super::{DATABASES, Keyspace, SUBSCRIBERS};
 
 /// The undo log keeps capacity for this many changes between commands.
 const CAPACITY_KEPT: usize = 64;
@@ -145,6 +145,11 @@ impl Keyspace {
     /// The number of changes that can be undone.
     pub(crate) fn recorded_count(&self) -> usize {
         self.undo.changes.len()
+    }
+
+    /// Whether any recorded change after the first `count` is more than a message.
+    pub(crate) fn has_changed_data_since(&self, count: usize) -> bool {
+        self.undo.changes.iter().skip(count).any(|(db, ..)| *db != SUBSCRIBERS)
     }
 
     /// Returns the memory growth since recording started: the current data size plus the undo log,

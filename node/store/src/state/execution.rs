@@ -97,6 +97,11 @@ impl<'a> Execution<'a> {
         Ok(self.budget().spend(steps)?)
     }
 
+    /// Returns the seed with which a new execution would draw the same random numbers from now on.
+    pub(crate) fn seed(&self) -> u64 {
+        self.seed.get()
+    }
+
     pub(crate) fn random(&self) -> u64 {
         self.seed.set(self.seed.get().wrapping_add(1));
         xxh3_64_with_seed(b"", self.seed.get())

@@ -95,7 +95,7 @@ impl Store {
     }
 
     /// Returns how much the data may still grow.
-    pub(crate) fn free_bytes(&self) -> usize {
+    pub fn free_bytes(&self) -> usize {
         match self.limits.data_bytes_max as usize {
             0 => usize::MAX,
             data_bytes_max => data_bytes_max.saturating_sub(self.memory_bytes()),

@@ -9,6 +9,7 @@
 //! | a node id | an empty string with a deadline: the *lease* on that node's counts |
 //! | a node id and a [`Topic`] | a hash that maps each channel or pattern to its subscriber count |
 //! | `notify-keyspace-events` | the flags from `events.rs` |
+//! | `patch-…` | the state of `apply/patch.rs` |
 
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use store::activity::CallLog;
 use store::apply::{
-    Applied, ChunkHead, ChunkKind, DryRun, EntryMetadata, LogCommand, Origin, Output, Run,
+    Applied, ChunkHead, ChunkKind, DryRun, EntryMetadata, LogCommand, Origin, Output, Patch, Run,
     SessionAction,
 };
 use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
@@ -204,6 +204,16 @@ impl Node {
             (b"@subscribers", [node, start, changes @ ..]) => {
                 let counts = self.update_subscribers(number(node), start == b"reset", changes);
                 results.replies.push(counts.to_string());
+            }
+            (b"@patch", [count, encoded]) => {
+                for _ in 0..number::<u32>(count) {
+                    results.replies.push(
+                        match self.apply(1, Patch::command(encoded).as_command()) {
+                            Applied::Patch(_, outcome) => format!("{outcome:?}"),
+                            other => panic!("unexpected result for a patch: {other:?}"),
+                        },
+                    );
+                }
             }
             (b"@session", words) => results.replies.push(self.use_session(words)),
             (b"@part", [node, id, start, end, write @ ..]) => {

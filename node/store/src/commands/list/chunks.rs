@@ -23,7 +23,7 @@ const CHUNK_BYTES_MAX: usize = 491;
 const LONG: u8 = u8::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::commands) enum End {
+pub(crate) enum End {
     Left,
     Right,
 }
@@ -297,6 +297,19 @@ pub(super) fn splice(editor: &mut Editor<'_>, indexes: Range<usize>, item: &[u8]
         chunk.write(editor, label)?;
     }
     Ok(())
+}
+
+/// Removes the item at an existing index.
+pub(super) fn remove_at(editor: &mut Editor<'_>, index: usize) -> Outcome {
+    let (rank, offset) = editor.view().find_weight(index);
+    let (label, old) = chunk_at(editor.view(), End::Left, rank).expect("the index is in the list");
+    let (before, rest) = old.split(offset);
+    let kept = NewChunk::of([before, rest.split(1).1]);
+    if kept.items().len == 0 || merge_into_neighbor(editor, End::Left, rank, kept.items())? {
+        editor.remove(&label.name())?;
+        return Ok(());
+    }
+    kept.write(editor, label)
 }
 
 /// Inserts an item before the list chunk at position `rank`, without modifying that chunk.

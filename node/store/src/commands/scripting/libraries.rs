@@ -69,6 +69,11 @@ fn words(record: &Record) -> Option<Args<'_>> {
     Some(Command::decode(record.string().ok()?.value).words())
 }
 
+/// Returns the source code in a record of the `LIBRARIES` database.
+pub(crate) fn source(record: &Record) -> Option<&[u8]> {
+    Some(Library::of(record)?.text)
+}
+
 pub(super) fn library<'a>(store: &'a Store, name: &[u8]) -> Option<Library<'a>> {
     Library::of(store.keyspace.find(LIBRARIES, name)?)
 }

@@ -144,8 +144,13 @@ impl<'a> Block<'a> {
     }
 
     /// Returns a copy that contains only the entries for which `keep` is true.
-    pub(super) fn filtered(self, mut keep: impl FnMut(Id) -> bool) -> BlockBuf {
-        let mut copy = BlockBuf::with_names(self.base, self.parts().0);
+    pub(super) fn filtered(self, keep: impl FnMut(Id) -> bool) -> BlockBuf {
+        self.filtered_with_base(self.base, keep)
+    }
+
+    /// Like [`Block::filtered`], with a base ID that no kept entry is below.
+    pub(super) fn filtered_with_base(self, base: Id, mut keep: impl FnMut(Id) -> bool) -> BlockBuf {
+        let mut copy = BlockBuf::with_names(base, self.parts().0);
         for entry in self.entries().filter(|entry| keep(entry.id)) {
             copy.begin_entry(entry.id, entry.strings.len(), entry.has_shared_names());
             copy.bytes.extend_from_slice(entry.strings);

@@ -1,13 +1,30 @@
-//! Parses and formats the times of the history, in this machine's time zone.
+//! Parses the times that any command takes, and formats them, in this machine's time zone.
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
-/// Parses a time into milliseconds since the Unix epoch.
+/// Parses a time into milliseconds since the Unix epoch. A time without a date is today's.
 pub fn parse(text: &str) -> Result<u64, String> {
     let time = parse_at(text.trim(), &ZonedDateTime::now())?;
     Ok(time.as_millisecond().try_into().unwrap_or(0))
+}
+
+/// Like [`parse`], for the start of a range, which cannot be in the future.
+pub fn parse_start(text: &str) -> Result<u64, String> {
+    let time_ms = parse(text)?;
+    if i128::from(time_ms) > Timestamp::now().as_millisecond().into() {
+        return Err(format!(
+            "{} is in the future; for another day, add its date, as in '2026-12-21 14:05'",
+            format(time_ms)
+        ));
+    }
+    Ok(time_ms)
+}
+
+/// Describes a range of times.
+pub fn window(since_ms: u64, until_ms: Option<u64>) -> String {
+    format!("from {} to {}", format(since_ms), until_ms.map_or("now".to_owned(), format))
 }
 
 fn parse_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
@@ -32,8 +49,7 @@ fn parse_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     let padded = if text.find(':') == Some(1) { format!("0{text}") } else { text.to_owned() };
     if let Some(time) = padded.parse::<Time>().ok().filter(|_| has_only(":.") && text.contains(':'))
     {
-        let date = if time <= now.time() { Ok(now.date()) } else { now.date().yesterday() };
-        return in_local_zone(date.map_err(|error| error.to_string())?.to_datetime(time));
+        return in_local_zone(now.date().to_datetime(time));
     }
     Err("expected a time such as 14:05, '2026-12-21 14:05:30' or 2026-12-21T13:05:30Z, or how long \
          ago, such as 2h"
@@ -60,11 +76,11 @@ mod tests {
     }
 
     #[test]
-    fn times_without_an_offset_are_local_and_in_the_past() {
+    fn times_without_an_offset_are_local_and_without_a_date_are_today() {
         for (text, expected) in [
             ("14:05", "2026-12-21T13:05:00Z"),
             ("9:05:30.25", "2026-12-21T08:05:30.25Z"),
-            ("23:50", "2026-12-20T22:50:00Z"),
+            ("23:50", "2026-12-21T22:50:00Z"),
             ("2026-12-19 14:05", "2026-12-19T13:05:00Z"),
             ("2026-12-19T14:05:00-05:00", "2026-12-19T19:05:00Z"),
             ("2026-12-19 14:05 UTC", "2026-12-19T14:05:00Z"),
@@ -73,6 +89,12 @@ mod tests {
             assert_eq!(parse_in_berlin(text, "2026-12-21T15:00:00Z").as_deref(), Ok(expected));
         }
         assert_eq!(parse(&format(1_797_865_500_123)), Ok(1_797_865_500_123));
+    }
+
+    #[test]
+    fn range_cannot_start_in_the_future() {
+        assert!(parse_start("2999-01-01 00:00").unwrap_err().contains("is in the future"));
+        assert!(parse_start("1s").is_ok());
     }
 
     #[test]
