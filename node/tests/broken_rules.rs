@@ -20,8 +20,8 @@ use crate::exactly_once::{
 };
 #[cfg(debug_assertions)]
 use crate::{
-    follower_reads, peers::fencing, rules, rules::last_copy, rules::owners, rules::repair,
-    rules::replay, rules::shared_tables, surviving_disks,
+    follower_reads, peers::fencing, reverts, reverts::histories, rules, rules::last_copy,
+    rules::owners, rules::repair, rules::replay, rules::shared_tables, surviving_disks,
 };
 #[cfg(debug_assertions)]
 use gateway_core::Rule as GatewayRule;
@@ -144,6 +144,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     SpeculationEndsAtFirstEffect: speculation::write_with_an_effect_enters_the_log,
     IdleChunksStartSpeculation: speculation::polling_does_not_enter_the_log,
     SpeculationEndsAtChance: chance::rare_write_of_a_polling_script_keeps_its_probability,
+    SpeculationEndsAtRemoval: speculation::removal_of_a_missing_element_enters_the_log,
     OtherNodesCountOnlyEffects: short_cuts::speculation_changes_nothing_that_clients_see,
     NewPopYieldsToOlderWaiters: waiting::pop_after_its_own_push_does_not_overtake_a_waiting_client,
     RemainingElementWakesNextWaiter:
@@ -275,6 +276,29 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
         settings::auth_without_a_permission_has_the_same_result_after_a_reroute,
     PermissionsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
     PermissionsAreCheckedAtExecution: users::narrower_rules_apply_immediately_on_a_lagging_node,
+    PatchFollowsItsPredecessor: reverts::patch_is_applied_only_once,
+    PatchReplacesOnlyUnchangedKey:
+        reverts::patch_overwrites_nothing_that_was_written_after_its_plan,
+    PatchSetsOnlyUnchangedElement:
+        reverts::patch_overwrites_nothing_that_was_written_after_its_plan,
+    PatchInsertsBehindNeighbor: reverts::job_returns_to_its_place_although_workers_pop_meanwhile,
+    BusyKeyIsEditedInPlace: reverts::busy_counter_and_queue_are_corrected_in_one_round,
+    LatePatchIsTakenBack: reverts::patch_that_arrives_after_a_reset_is_taken_back,
+    OtherUndoIsConflict: reverts::overlapping_undo_is_a_conflict,
+    PopRemovesWhatItReturned:
+        histories::undo_gives_the_data_without_the_mistakes_and_can_be_undone,
+    WriteWithoutEffectIsRepeated:
+        histories::undo_gives_the_data_without_the_mistakes_and_can_be_undone,
+    ConditionMustAgree:
+        histories::undo_gives_the_data_without_the_mistakes_and_can_be_undone,
+    WatchedKeyIsConflict:
+        histories::undo_gives_the_data_without_the_mistakes_and_can_be_undone,
+    DrainedKeyIsConflict:
+        histories::undo_gives_the_data_without_the_mistakes_and_can_be_undone,
+    MisledScriptIsConflict:
+        histories::undo_gives_the_data_without_the_mistakes_and_can_be_undone,
+    OwnPatchIsNotRepeated:
+        histories::undo_gives_the_data_without_the_mistakes_and_can_be_undone,
 });
 
 #[cfg(debug_assertions)]

@@ -23,6 +23,7 @@ mod peers;
 mod processes;
 mod redis_equivalence;
 mod repeat;
+mod reverts;
 mod rules;
 mod snapshot_driver;
 mod sockets;

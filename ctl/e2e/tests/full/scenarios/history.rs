@@ -1,4 +1,4 @@
-//! Tests `history`, backups of past states, and `import` from a backup file, on lab hosts.
+//! Tests `history`, `undo`, backups of past states, and `import` from a backup file, on lab hosts.
 
 mod disks;
 mod files;
@@ -7,6 +7,7 @@ mod listing;
 mod manual;
 mod model;
 mod queue;
+mod undo;
 
 use std::fs;
 use std::path::PathBuf;
@@ -30,6 +31,10 @@ struct Cluster {
 impl Cluster {
     /// Prepares the hosts, but does not deploy the cluster.
     fn new(purpose: &str, hosts: usize) -> Option<Cluster> {
+        Cluster::with_settings(purpose, hosts, "")
+    }
+
+    fn with_settings(purpose: &str, hosts: usize, settings: &str) -> Option<Cluster> {
         let site = Site::new(purpose, hosts)?;
         for host in site.lab.host_names() {
             if let Err(error) = site.lab.output(&host, MOUNT_DISK) {
@@ -37,7 +42,7 @@ impl Cluster {
                 return None;
             }
         }
-        site.open_inventory_with(SMALL_FILES);
+        site.open_inventory_with(&format!("{SMALL_FILES}{settings}"));
         let Releases { site, inventory, binary } = Releases::of(site);
         Some(Cluster { site, inventory, binary })
     }
@@ -61,6 +66,15 @@ impl Cluster {
     #[track_caller]
     fn writes(&self, options: &str) -> Vec<Value> {
         writes_in(&self.ctl(&format!("history -o json {options}")).expect(0))
+    }
+
+    /// Executes a command, and returns its position.
+    #[track_caller]
+    fn mistake(&self, connection: &mut redis::Connection, line: &str) -> String {
+        send(connection, &[line]);
+        let name = line.split(' ').next().unwrap();
+        let name = if name == "FUNCTION" { line } else { name };
+        position(self.writes(&format!("--command '{name}'")).last().expect(line)).to_owned()
     }
 
     /// Replaces the file `name` with a backup of a past state.

@@ -51,7 +51,7 @@ fn measure(cluster: &Cluster, what: &str, work: impl FnOnce()) {
                 thread::sleep(Duration::from_millis(2));
             }
             latencies.sort();
-            latencies[latencies.len() * 99 / 100]
+            (latencies[latencies.len() * 99 / 100], latencies[latencies.len() - 1])
         });
         let memory = scope.spawn(|| {
             let (mut here, mut on_host) = (0, 0);
@@ -67,8 +67,10 @@ fn measure(cluster: &Cluster, what: &str, work: impl FnOnce()) {
         let took = start.elapsed();
         is_done.store(true, Relaxed);
         result.unwrap();
-        let (p99, memory) = (client.join().unwrap(), memory.join().unwrap());
-        show(&format!("{what}: {took:.1?}; client's p99 {p99:.1?}; {memory}"));
+        let ((p99, longest), memory) = (client.join().unwrap(), memory.join().unwrap());
+        show(&format!(
+            "{what}: {took:.1?}; client's p99 {p99:.1?}, at most {longest:.1?}; {memory}"
+        ));
     });
 }
 
@@ -100,6 +102,20 @@ fn going_back_in_a_gigabyte_of_data_and_of_log() {
     measure(cluster, "import of 11 keys", || {
         cluster.ctl("import b --match 99999*").expect(0).prints("11 keys added");
     });
+}
+
+#[test]
+#[ignore = "a measurement that needs the whole machine; `cargo xtask measures` runs it"]
+fn undo_in_a_gigabyte() {
+    let Some(cluster) = &cluster_with(MILLION) else { return };
+    measure(cluster, "nothing", || thread::sleep(Duration::from_secs(15)));
+    for mistake in ["DEL 7", "FLUSHALL"] {
+        let position = cluster.mistake(&mut cluster.connect("n1"), mistake);
+        measure(cluster, &format!("undo of {mistake}"), || {
+            cluster.ctl(&format!("undo {position} --yes")).expect(0);
+        });
+        assert_eq!(cluster.site.key_count(&cluster.inventory, "n1"), MILLION + 1);
+    }
 }
 
 #[test]
