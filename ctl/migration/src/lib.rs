@@ -34,7 +34,6 @@ mod keyspace_events;
 mod ledger;
 mod marker;
 mod memory;
-mod merge;
 mod omissions;
 mod pipeline;
 mod plan;

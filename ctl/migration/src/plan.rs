@@ -32,6 +32,8 @@ pub struct Plan {
 pub struct Recovery {
     /// Identifies the backup's contents.
     pub backup_id: String,
+    /// The number of keys that it had when it was written.
+    pub key_count: u64,
     /// A random word that distinguishes this run's temporary keys from those of other runs.
     pub run_id: String,
     pub conflict: Conflict,
@@ -43,7 +45,6 @@ pub struct Recovery {
 pub enum Conflict {
     Keep,
     Replace,
-    Merge,
     /// Add the backup's version under the key's name with this suffix.
     CopyAs(String),
 }
@@ -54,13 +55,6 @@ pub enum Effect {
     Added,
     Replaced,
     Copied,
-    /// Counts the backup's elements: those that were added, those that the cluster already had, and
-    /// those for which it has another value or score, which stays.
-    Merged {
-        added: usize,
-        present: usize,
-        differing: usize,
-    },
     /// Nothing was changed, for this reason.
     Skipped(&'static str),
     /// An earlier run has recovered the key from the same backup.

@@ -218,6 +218,6 @@ impl Worker<'_> {
     }
 }
 
-pub(super) fn failed_at_target(message: &str) -> Outcome {
+fn failed_at_target(message: &str) -> Outcome {
     Outcome::Failed(format!("the target replied: {message}"))
 }

@@ -17,9 +17,9 @@ use crate::job::Context;
 /// stop them first.
 ///
 /// From a backup file, the command adds the keys that match --match while your applications keep
-/// running. It names each key that already exists, and leaves it unchanged unless you pass --merge,
-/// --replace or --copy-as. --dry-run shows the effect on each key. For 24 hours, running the command
-/// again with the same backup skips the keys that it has recovered.
+/// running. It names each key that already exists, and leaves it unchanged unless you pass --replace
+/// or --copy-as. --dry-run shows the effect on each key. For 24 hours, a second run with the same
+/// backup does not add a list, set, sorted set or stream again, because workers may have emptied it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -36,20 +36,16 @@ pub struct Args {
     /// This is the default for a backup file.
     #[arg(long, conflicts_with_all = ["follow", "replace", "delete"])]
     missing: bool,
-    /// If a key of the backup file exists, add the elements that it is missing. They go to the left
-    /// end of a list. Existing fields and scores stay, and strings and streams are skipped.
-    #[arg(long, conflicts_with_all = ["missing", "replace"])]
-    merge: bool,
     /// If a key of the backup file exists, add the backup's version under the key's name with this
     /// suffix, such as `:recovered`.
-    #[arg(long, value_name = "SUFFIX", conflicts_with_all = ["missing", "replace", "merge"])]
+    #[arg(long, value_name = "SUFFIX", conflicts_with_all = ["missing", "replace"])]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     copy_as: Option<String>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let Args { options, block_source, no_block_source, missing, merge, copy_as } = args;
-    let conflict = copy_as.map(Conflict::CopyAs).or(merge.then_some(Conflict::Merge));
+    let Args { options, block_source, no_block_source, missing, copy_as } = args;
+    let conflict = copy_as.map(Conflict::CopyAs);
     let block = match (block_source, no_block_source) {
         (true, _) => BlockSource::Always,
         (_, true) => BlockSource::Never,

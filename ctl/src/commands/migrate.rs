@@ -128,7 +128,7 @@ pub async fn run(request: Migration, context: &Context) -> Result<()> {
         return backup::import(options, conflict.clone(), terminal, context).await;
     }
     if conflict.is_some() {
-        return Err(Error::usage("--merge and --copy-as need a backup file as the source"));
+        return Err(Error::usage("--copy-as needs a backup file as the source"));
     }
     let url = Url::parse(&options.url.to_string_lossy(), url::password_from_env().is_some())
         .map_err(|why| Error::usage("invalid Redis server URL").because(why))?;

@@ -1,31 +1,31 @@
--- Gives staged keys their final names, each at most once. Returns what happened to each.
--- KEYS: the receipts, and then for each key: its staged copy, its name, and its other name (that of
--- the copy, or of the elements that wait to be merged). ARGV: the conflict mode, the receipts' TTL.
+-- Gives staged keys their final names. Returns what happened to each.
+-- KEYS: the receipts, and then for each key: its staged copy, its name, and the name of its copy.
+-- ARGV: the conflict mode, the receipts' TTL.
 local receipts, mode = KEYS[1], ARGV[1]
 
-local function publish(staged, key, other)
-  local function move(to, receipt, result)
+local function publish(staged, key, copy)
+  local kind = redis.call('TYPE', staged).ok
+  local function move(to, result)
     redis.call('RENAME', staged, to)
-    redis.call('SADD', receipts, receipt)
+    if to == key and kind ~= 'string' and kind ~= 'hash' then
+      redis.call('SADD', receipts, key)
+    end
     return result
   end
-  if redis.call('SISMEMBER', receipts, key) == 1
-      or (mode == 'copy' and redis.call('SISMEMBER', receipts, other) == 1) then
-    return 'repeated'
-  end
-  local staged_type, key_type = redis.call('TYPE', staged).ok, redis.call('TYPE', key).ok
-  if staged_type == 'none' then
+  local exists = redis.call('EXISTS', key) == 1
+  local has_receipt = redis.call('SISMEMBER', receipts, key) == 1
+  if kind == 'none' then
     return 'gone'
-  elseif key_type == 'none' then
-    return move(key, key, 'added')
   elseif mode == 'replace' then
-    return move(key, key, 'replaced')
-  elseif mode == 'copy' and redis.call('EXISTS', other) == 0 then
-    return move(other, other, 'copied')
-  elseif mode == 'merge' and key_type == staged_type and key_type ~= 'string' and key_type ~= 'stream' then
-    return move(other, key, 'merged')
+    return move(key, exists and 'replaced' or 'added')
+  elseif not (exists or has_receipt) then
+    return move(key, 'added')
+  elseif mode == 'keep' then
+    return has_receipt and 'repeated' or 'exists'
+  elseif redis.call('EXISTS', copy) == 0 then
+    return move(copy, 'copied')
   end
-  return 'exists'
+  return 'taken'
 end
 
 local results = {}

@@ -69,6 +69,7 @@ pub(super) async fn import(
     };
     let recovery = Recovery {
         backup_id: format!("{:.16}", backup.facts.state_hash),
+        key_count: backup.facts.keys,
         run_id: cluster::random_hex(4)?,
         conflict: conflict.unwrap_or(if options.replace {
             Conflict::Replace
@@ -131,11 +132,15 @@ fn show_summary(summary: &Summary, recovery: &Recovery, context: &Context) {
     for line in summary.skipped.lines() {
         context.ui.warn(format!("skipped {}", sanitize_text(&line)));
     }
+    for sentence in &summary.left_behind {
+        context.ui.warn(sanitize_text(sentence));
+    }
     let all = &summary.recovered;
     let named = all.iter().filter(|it| recovery.is_dry_run || it.effect != Effect::Added);
     let mut json = json!({ "dry_run": recovery.is_dry_run, "results": show_keys(named, context) });
+    json["left_behind"] = json!(summary.left_behind);
     let mut counts = Vec::new();
-    for name in ["added", "merged", "replaced", "copied", "skipped"] {
+    for name in ["added", "replaced", "copied", "skipped"] {
         let count = all.iter().filter(|it| describe(it.effect).0 == name).count();
         json[name] = count.into();
         counts.extend((count > 0).then(|| format!("{} {name}", pluralize(count, "key"))));
@@ -147,25 +152,19 @@ fn show_summary(summary: &Summary, recovery: &Recovery, context: &Context) {
     let preface = if recovery.is_dry_run { "dry run, nothing was changed: " } else { "" };
     context.print(json, format!("{preface}{counts}"));
     let has = |is_wanted: fn(Effect) -> bool| all.iter().any(|it| is_wanted(it.effect));
-    if has(|it| matches!(it, Effect::Skipped(_) | Effect::Merged { differing: 1.., .. })) {
+    if has(|it| matches!(it, Effect::Skipped(_) | Effect::Repeated)) {
         context.ui.hint(match recovery.conflict {
-            Conflict::Keep => {
-                "to recover keys that exist, add --merge, --replace or --copy-as SUFFIX"
+            Conflict::CopyAs(_) => "for another copy, choose another suffix",
+            _ => {
+                "to recover skipped keys, add --replace or --copy-as SUFFIX. To keep what was \
+                 written since a mistake, use `paxosctl undo` instead"
             }
-            _ => "for a skipped key, run the command again with --replace or --copy-as SUFFIX",
         });
     }
     if let Conflict::CopyAs(suffix) = &recovery.conflict
         && has(|it| it == Effect::Copied)
     {
         context.ui.hint(format!("the name of each copy ends with {suffix}"));
-    }
-    if has(|it| it == Effect::Repeated) {
-        context.ui.hint(format!(
-            "to recover them again, first delete the key {} in their database. Jobs that workers \
-             have taken since then run twice",
-            recovery.receipts_key()
-        ));
     }
 }
 
@@ -197,16 +196,6 @@ fn describe(effect: Effect) -> (&'static str, Option<String>) {
         Effect::Skipped(reason) => ("skipped", Some(reason.to_owned())),
         Effect::Repeated => {
             ("skipped", Some("an earlier run recovered it from this backup".to_owned()))
-        }
-        Effect::Merged { added, present, differing } => {
-            let mut detail = format!("{} added", pluralize(added, "element"));
-            if present > 0 {
-                detail += &format!(", {present} already there");
-            }
-            if differing > 0 {
-                detail += &format!(", {differing} skipped because the cluster has another value");
-            }
-            ("merged", Some(detail))
         }
     }
 }

@@ -1,10 +1,5 @@
 //! Tests what `import FILE` does with keys that exist on both sides.
 
-use std::process::Stdio;
-
-use ctl::local::spawn_child;
-use test_support::wait::blocking::until;
-
 use super::{Cluster, ask, send};
 
 const OLD: [&str; 9] = [
@@ -47,18 +42,16 @@ fn contents(redis: &mut redis::Connection, suffix: &str) -> String {
 
 #[test]
 #[ignore = "needs root"]
-fn existing_keys_are_kept_replaced_merged_or_copied() {
+fn existing_keys_are_kept_replaced_or_copied() {
     let Some(cluster) = Cluster::with_one_node("import") else { return };
     let redis = &mut cluster.connect("n1");
     send(redis, &OLD);
+    let library = "#!lua name=lib\nredis.register_function('f', function() end)";
+    redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(redis).unwrap();
     cluster.ctl("backup old.paxos").expect(0);
+    // Each mode follows a run that has recovered keys from the same backup.
     for (options, counts, expected) in [
         ("", "1 key added, 7 keys skipped", "new old -, b c, b c, b 5 c 6, - new new"),
-        (
-            "--merge",
-            "1 key added, 4 keys merged, 3 keys skipped",
-            "new old -, a b c, a b c, a 1 b 5 c 6, old new new",
-        ),
         (
             "--replace --yes",
             "1 key added, 7 keys replaced",
@@ -78,29 +71,13 @@ fn existing_keys_are_kept_replaced_merged_or_copied() {
     assert_eq!(contents(redis, ":old"), "old - -, a b, a b, a 1 b 2, old old -");
     cluster.ctl("import old.paxos --replace").expect(2).prints("--yes");
 
-    // A merge is killed halfway, and workers take some of its jobs before it is repeated.
-    let count = 50_000;
-    send(redis, &["FLUSHALL"]);
-    for jobs in Vec::from_iter(0..count).chunks(10_000) {
-        redis::cmd("RPUSH").arg("jobs").arg(jobs).exec(redis).unwrap();
-    }
-    cluster.ctl("backup jobs.paxos").expect(0);
-    send(redis, &["DEL jobs", &format!("RPUSH jobs {count}")]);
-    let mut import = cluster.site.command(&cluster.inventory, &["import", "jobs.paxos", "--merge"]);
-    import.stdout(Stdio::null()).stderr(Stdio::null());
-    let import = spawn_child(import).unwrap();
-    until("the merge has started", || ask::<usize>(redis, "LLEN jobs") > 1);
-    drop(import);
-    let mut jobs: Vec<usize> = ask(redis, "RPOP jobs 100");
-    jobs.reverse();
-    // On a fast machine, the merge may have finished before it was killed.
-    let missing = count + 1 - jobs.len() - ask::<usize>(redis, "LLEN jobs");
-    cluster.ctl("import jobs.paxos --merge --match other").expect(0);
-    for option in ["--dry-run", ""] {
-        let output = cluster.ctl(&format!("import jobs.paxos --merge {option}")).expect(0);
-        output.prints(if missing > 0 { "1 key merged" } else { "an earlier run" });
-    }
-    let remaining: Vec<usize> = ask(redis, "LRANGE jobs 0 -1");
-    assert!(remaining.into_iter().chain(jobs).eq(0..=count));
-    assert_eq!(ask::<usize>(redis, "DBSIZE"), 2, "only the list and the receipts remain");
+    send(redis, &["FLUSHALL", "FUNCTION FLUSH"]);
+    let import = "import old.paxos --match list";
+    cluster.ctl(import).expect(0).prints("1 key added").prints("functions are not recovered");
+    // Workers empty the queue. Its jobs come back only on request.
+    send(redis, &["LPOP list 2"]);
+    cluster.ctl(import).expect(0).prints("an earlier run recovered it");
+    cluster.ctl(&format!("{import} --copy-as :2")).expect(0).prints("1 key copied");
+    cluster.ctl(&format!("{import} --replace --yes")).expect(0).prints("1 key added");
+    assert_eq!((ask(redis, "LLEN list"), ask(redis, "LLEN list:2")), (2, 2));
 }
