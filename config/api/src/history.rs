@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::BackupFacts;
 use crate::format::read_name;
-use crate::undo;
 
 /// A point in the log, written `SLOT.STEP`. Each command in a log entry is a step, counting from 1,
 /// and so is each whole transaction or script. Step 0 advances the time, which expires keys.
@@ -94,7 +93,19 @@ pub enum Query {
         later_from_slot: Option<u64>,
     },
     /// Plan an undo. The input has [`undo::Instruction`]s after the base.
-    Undo(undo::Query),
+    Undo(UndoQuery),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UndoQuery {
+    /// The writes to undo. If there is none, `filter` selects them. Its patterns always apply.
+    pub points: Vec<Point>,
+    pub filter: Filter,
+    /// No write from this slot onward is selected, because the operator has not seen it.
+    pub end_slot: u64,
+    /// Add the old value of each conflict under its name with this suffix.
+    pub copy_suffix: Option<String>,
+    pub operator: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -3,19 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Filter, Point};
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Query {
-    /// The writes to undo. If there is none, `filter` selects them. Its patterns always apply.
-    pub points: Vec<Point>,
-    pub filter: Filter,
-    /// No write from this slot onward is selected, because the operator has not seen it.
-    pub end_slot: u64,
-    /// Add the old value of each conflict under its name with this suffix.
-    pub copy_suffix: Option<String>,
-    pub operator: String,
-}
+use crate::history::Point;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Instruction {

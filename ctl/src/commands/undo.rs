@@ -2,8 +2,8 @@ mod planner;
 mod view;
 
 use api::format::{pluralize, size};
-use api::history::Point;
-use api::undo::{Plan, Query};
+use api::history::{Point, UndoQuery};
+use api::undo::Plan;
 use deploy::remote::audit;
 use deploy::remote::fleet::Fleet;
 use serde_json::json;
@@ -66,7 +66,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             .because("the cluster has no leader")
             .hint("`paxosctl status` shows what is wrong"));
     }
-    let query = Query {
+    let query = UndoQuery {
         points: args.positions.clone(),
         filter,
         end_slot: replayer.history.end_slot(),

@@ -5,8 +5,8 @@ use std::io;
 
 use anyhow::Result;
 use api::format::printable;
-use api::history::Point;
-use api::undo::{Effect, Group, Key, Line, Plan, Query, Write};
+use api::history::{Point, UndoQuery};
+use api::undo::{Effect, Group, Key, Line, Plan, Write};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use store::Store;
 use store::activity::CallLog;
@@ -24,7 +24,7 @@ const GROUPS_MAX: usize = 1_000;
 const ROUND_BYTES: usize = 32 << 20;
 
 pub(super) struct Undo<'a> {
-    query: &'a Query,
+    query: &'a UndoQuery,
     revert: Revert,
     /// What is known about the selected writes so far.
     plan: Plan,
@@ -33,7 +33,7 @@ pub(super) struct Undo<'a> {
 }
 
 impl<'a> Undo<'a> {
-    pub(super) fn new(query: &'a Query) -> Undo<'a> {
+    pub(super) fn new(query: &'a UndoQuery) -> Undo<'a> {
         let revert = Revert::new(Options {
             patterns: query.filter.patterns.clone(),
             copy_suffix: query.copy_suffix.clone(),
@@ -44,7 +44,7 @@ impl<'a> Undo<'a> {
     }
 
     fn is_in_range(&self, (point, time_ms): (Point, u64)) -> bool {
-        let Query { points, filter, end_slot, .. } = self.query;
+        let UndoQuery { points, filter, end_slot, .. } = self.query;
         if !points.is_empty() {
             return points.contains(&point);
         }

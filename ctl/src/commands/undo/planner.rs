@@ -1,7 +1,7 @@
 //! Feeds the log to the replay that plans an undo, and forwards its patches to the leader.
 
-use api::history::{Output, Query};
-use api::undo::{self, Instruction, Key, Line, Plan};
+use api::history::{Output, Query, UndoQuery};
+use api::undo::{Instruction, Key, Line, Plan};
 use deploy::manage::admin::Rejection;
 use deploy::manage::history::{LogReader, Start, send_patches};
 use deploy::remote::fleet::{Fleet, Member};
@@ -37,7 +37,7 @@ impl<'a> Planner<'a> {
     /// Replays the log from the last readable base before the first selected write.
     pub(super) async fn start(
         replayer: &'a Replayer<'_>,
-        query: &undo::Query,
+        query: &UndoQuery,
         context: &Context,
     ) -> Result<Planner<'a>> {
         let starts = replayer.history.starts();
@@ -77,7 +77,7 @@ impl<'a> Planner<'a> {
     async fn load(
         replayer: &'a Replayer<'_>,
         start: Start<'_>,
-        query: &undo::Query,
+        query: &UndoQuery,
     ) -> Result<Planner<'a>> {
         let (process, input, output) = spawn(&Query::Undo(query.clone()))?;
         let log = replayer.history.log_from(start.base.below);
