@@ -152,3 +152,73 @@ fn taken_lock_is_a_conflict_until_its_old_ttl_ends() {
     cluster.undo(&mut Planner::new(&mistakes));
     assert_eq!(cluster.read("GET lock"), ["second"]);
 }
+
+#[test]
+fn write_that_relied_on_a_wrong_value_is_a_conflict() {
+    let takes = "local~v=redis.call('ZRANGEBYSCORE','k',0,9);redis.call('ZREMRANGEBYSCORE','k',0,9);return~v";
+    let wraps = "if~redis.call('INCR','k')>9~then~redis.call('SET','k',0)~end";
+    for (before, later, conflict) in [
+        ("ZADD k 1 a 99 b", vec![format!("EVAL {takes} 0")], "k"),
+        ("SET k 9", vec![format!("EVAL {wraps} 0")], "k"),
+        ("SET k 9", vec!["GET k".into(), "SET k 0".into()], "k"),
+        ("SADD k a", vec!["SUNIONSTORE other k".into()], "other"),
+        ("SET k 9", vec!["INCR k".into(), "COPY k other".into()], "other"),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.write(before);
+        let mut planner = Planner::new(&[cluster.mistake("DEL k")]);
+        cluster.transaction(&[], &Vec::from_iter(later.iter().map(String::as_str)));
+        assert_eq!(planner.plan(&cluster).get(conflict), Some(&Some(cluster.slot())), "{later:?}");
+    }
+}
+
+#[test]
+fn write_to_several_keys_leaves_the_right_ones_alone() {
+    let mut cluster = Cluster::new();
+    cluster.write("MSETEX 2 a 1 b 1 EX 1000");
+    let mut planner = Planner::new(&[cluster.mistake("DEL a")]);
+    cluster.write("MSETEX 2 a 2 b 2 KEEPTTL");
+    assert_eq!(Vec::from_iter(planner.plan(&cluster).into_keys()), ["a"]);
+}
+
+#[test]
+fn mistake_is_not_hidden_by_a_later_one_that_was_undone() {
+    let mut cluster = Cluster::new();
+    cluster.write("SET k good");
+    let mut mistakes = vec![cluster.mistake("SET k bad"), cluster.mistake("DEL k")];
+    let patches = cluster.undo(&mut Planner::new(&mistakes[1..]));
+    assert_eq!(Planner::new(&mistakes[..1]).plan(&cluster)["k"], Some(patches[0]));
+    mistakes.extend(patches);
+    cluster.undo(&mut Planner::new(&mistakes));
+    assert_eq!(cluster.read("GET k"), ["good"]);
+}
+
+#[test]
+fn command_that_only_finds_an_expired_key_is_not_repeated() {
+    for line in ["LMPOP 1 list LEFT", "RPUSHX list c", "LMOVE list other LEFT LEFT"] {
+        let mut cluster = Cluster::new();
+        cluster.write("RPUSH list a");
+        let mut planner = Planner::new(&[cluster.mistake("PEXPIRE list 100")]);
+        // These expire first, so that the list is not yet removed.
+        cluster.write("EVAL for~i=1,20000~do~redis.call('PSETEX',i,50,1)~end 0");
+        cluster.time_ms += 200;
+        cluster.write(line);
+        cluster.undo(&mut planner);
+        assert_eq!(cluster.read("LRANGE list 0 -1"), ["a"], "{line}");
+    }
+}
+
+#[test]
+fn abandoned_undo_frees_its_memory() {
+    let mut cluster = Cluster::new();
+    cluster.write(&format!("SADD set {}", numbered("job-", 0..10_000).join(" ")));
+    let mut planner = Planner::new(&[cluster.mistake("DEL set")]);
+    let (patches, empty_bytes) = (planner.patches(&cluster), cluster.memory_bytes());
+    cluster.patch(&patches[0]).unwrap();
+    assert!(cluster.memory_bytes() > empty_bytes + 10_000);
+    cluster.time_ms += 300_000;
+    assert_eq!(cluster.patch(&patches[1]), Err(PatchError::Outdated));
+    assert!(cluster.memory_bytes() < empty_bytes + 1_000);
+    cluster.undo(&mut planner);
+    assert_eq!(cluster.read("SCARD set"), ["10000"]);
+}

@@ -36,7 +36,7 @@ pub struct Plan {
     pub writes: Vec<Write>,
     /// The time of the first and the last of these, in milliseconds since the Unix epoch.
     pub times_ms: [u64; 2],
-    /// The positions in the query at which there is no such write.
+    /// The positions in the query at which there is no write.
     pub unknown: Vec<Point>,
     /// If the query names a position in the middle of an undo, where that begins.
     pub undo_start: Option<Point>,

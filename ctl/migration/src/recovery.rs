@@ -190,7 +190,7 @@ impl Worker<'_> {
             sentences.push(format!(
                 "functions are not recovered, and these libraries differ from the cluster's: {}. \
                  Serve the backup with `paxosctl run --from`, and read them with `FUNCTION DUMP`",
-                summarize_names(libraries.keys(), 10)
+                summarize_names(libraries.keys(), libraries.len())
             ));
         }
         for db in self.source.used_databases().await? {

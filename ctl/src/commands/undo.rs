@@ -93,7 +93,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut entry = audit::Entry::begin(&inventory, &what)?;
     audit::append(&fleet, &entry).await;
     let applied = apply(&mut planner, &fleet, accepts_conflicts, context);
-    let outcome = unless_stopped(context, applied).await.flatten();
+    let outcome = unless_stopped(context, applied).await.flatten().map_err(|error| {
+        if window.is_none() {
+            return error;
+        }
+        // A window such as the last ten minutes would have moved by then.
+        let [since, until] = plan.times_ms.map(time::format);
+        error.and_hint(format!("to select the same writes, use --since {since} --until {until}"))
+    });
     let outcome = outcome.and_then(|done| check_new_conflicts(done, accepts_conflicts, context));
     entry.end(&outcome, context.started_at.elapsed());
     audit::append(&fleet, &entry).await;
@@ -123,15 +130,13 @@ fn check_selection(plan: &Plan, window: Option<&str>) -> Result<()> {
         return Err(Error::usage("cannot take back only a part of an undo")
             .hint(format!("that undo begins at position {start}")));
     }
-    if let Some(point) = plan.unknown.first() {
-        return Err(
-            Error::usage(format!("no write at position {point} changed a selected key")).hint(hint)
-        );
-    }
-    match window.filter(|_| plan.write_count == 0) {
-        Some(window) => Err(Error::usage(format!("found no such write {window}")).hint(hint)),
-        None => Ok(()),
-    }
+    let message = match (plan.unknown.first(), window) {
+        (Some(point), _) => format!("there is no write at position {point}"),
+        _ if plan.write_count > 0 => return Ok(()),
+        (None, Some(window)) => format!("found no such write {window}"),
+        (None, None) => "the selected writes have changed no selected key".to_owned(),
+    };
+    Err(Error::usage(message).hint(hint))
 }
 
 fn check_plan(plan: &Plan, accepts_conflicts: bool) -> Result<()> {
@@ -154,7 +159,8 @@ fn check_plan(plan: &Plan, accepts_conflicts: bool) -> Result<()> {
             .hint("choose another suffix"));
     }
     if !has_work {
-        return Err(refusal("no key is left that the selected writes have made wrong".into()));
+        return Err(refusal("no key is left that the selected writes have made wrong".into())
+            .hint("if a later write has repeated the mistake, select both"));
     }
     if !plan.is_supported {
         return Err(refusal("the cluster still uses the store version of an older release".into())
@@ -202,11 +208,12 @@ async fn apply(
             }
             Ok(()) if stalled_count >= STALLED_ROUNDS_MAX => {
                 let groups = planner.plan(false, drop).await?.groups;
-                let names = api::format::summarize_names(groups.iter().map(|it| &it.pattern), 5);
+                let names =
+                    api::format::summarize_names(groups.iter().map(|it| &it.pattern), groups.len());
                 return Err(unfinished(format!(
-                    "these keys change faster than they can be corrected: {names}"
+                    "these keys could not be corrected: {names}"
                 ))
-                .hint("pause the applications that write them, and run the same command again"));
+                .hint("pause the applications that write them, and run the same command again. A library cannot return while another has a function of the same name"));
             }
             _ => {}
         }

@@ -68,8 +68,18 @@ impl<'a> Undo<'a> {
         let users = store.users().clone();
         let mut is_selected = self.is_in_range(at) && executed.matches(&self.query.filter, &users);
         match Patch::read(executed.command) {
-            Some(patch) if self.revert.has_planned(&patch) => is_selected = false,
-            Some(patch) => is_selected = self.select_patch(store, patch.undo, point, is_selected),
+            Some(patch) if self.revert.has_planned(&patch) => {
+                is_selected = false;
+                if store.has_audited_changes() {
+                    self.plan.first_patch.get_or_insert(point);
+                }
+            }
+            Some(patch) => {
+                // A window such as the last ten minutes would otherwise take back its own undo.
+                let UndoQuery { points, filter, .. } = self.query;
+                let is_named = is_selected && !(points.is_empty() && filter.commands.is_empty());
+                is_selected = self.select_patch(store, patch.undo, point, is_named);
+            }
             None => {}
         }
         let cause = |executed: &Executed<'_>| Cause {
@@ -81,15 +91,17 @@ impl<'a> Undo<'a> {
         if !is_selected {
             let Executed { user_id, command, log } = executed;
             let cause = || cause(&Executed { user_id, command, log: CallLog::default() });
-            if self.revert.keep(store, command, log, cause) {
-                self.plan.first_patch.get_or_insert(point);
-            }
-        } else if self.revert.take_back(store, point.slot, point.step) {
-            let Plan { write_count, writes, times_ms, unknown, .. } = &mut self.plan;
+            return self.revert.keep(store, command, log, cause);
+        }
+        // A mistake that was made twice has changed nothing the second time.
+        self.plan.unknown.retain(|it| *it != point);
+        if self.revert.take_back(store, point.slot, point.step) {
+            let Plan { write_count, writes, times_ms, first_patch, .. } = &mut self.plan;
             *times_ms = [if writes.is_empty() { time_ms } else { times_ms[0] }, time_ms];
             *write_count += 1;
             writes.extend((writes.len() < NAMED_MAX).then(|| write_of(&cause(&executed))));
-            unknown.retain(|it| *it != point);
+            // With one more write, this is another undo.
+            *first_patch = None;
         }
     }
 
@@ -134,7 +146,7 @@ impl<'a> Undo<'a> {
         plan.groups.sort_by_key(|group| std::cmp::Reverse(group.key_count));
         plan.superseding =
             self.revert.superseding().map(|(cause, count)| (write_of(cause), *count));
-        plan.free_bytes = store.free_bytes() as u64;
+        plan.free_bytes = store.free_bytes().saturating_add(store.unfinished_patch_bytes()) as u64;
         plan.is_supported = store.version() >= PATCH_SINCE;
         print(out, &Line::Plan(Box::new(plan)))
     }
@@ -211,7 +223,9 @@ fn describe(reason: Reason) -> &'static str {
         Reason::ReliedOnValue => "relied on what the mistake had left",
         Reason::NameTaken => "has taken the name while the key was missing",
         Reason::WouldFail => "would have failed without the mistake",
-        Reason::Unrepeatable => "cannot be repeated on the old value",
-        Reason::OtherUndo => "has already undone something in it",
+        Reason::Unrepeatable => "cannot be repeated with the old data",
+        Reason::OtherUndo => {
+            "has already undone something in it; select that undo and its writes too"
+        }
     }
 }

@@ -7,6 +7,7 @@
 
 mod call_log;
 mod slow_log;
+pub(crate) mod tracer;
 
 use std::collections::BTreeMap;
 

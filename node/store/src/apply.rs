@@ -174,6 +174,7 @@ impl Store {
         self.set_wall_offset_ms(wall_offset_ms);
         self.set_limits(limits);
         self.mark_time(applying);
+        self.drop_abandoned_patches();
         applying
     }
 

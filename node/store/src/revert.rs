@@ -3,17 +3,18 @@
 //! > Start from the key as it was before the mistake, and repeat every later write to it.
 //!
 //! - `twin.rs` holds the results of that rule, for the keys whose actual values are wrong.
-//! - `trace.rs` finds the commands of each later request, and `repeat.rs` repeats them.
+//! - `repeat.rs` repeats the commands of each later request, and `script.rs` reruns scripts.
 //! - `edits.rs` turns the remaining differences into edits, and `packer.rs` those into patches.
 //!
 //! The replay then sees these patches in the log, between the applications' writes. A key is done
 //! once it equals its twin, so an undo needs no other record of its progress. A running node uses
 //! none of this code, so it may change without a new store version.
 
+mod call;
 mod edits;
 mod packer;
 mod repeat;
-pub(crate) mod trace;
+mod script;
 mod twin;
 
 use std::cell::RefCell;
@@ -22,11 +23,11 @@ use std::collections::BTreeSet;
 use rules::rule;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::call::Call;
 use self::packer::Packer;
-pub(crate) use self::repeat::matters_without_effect;
-use self::trace::{Call, Tracer};
 use self::twin::{KeyMap, Twin};
 use crate::activity::CallLog;
+use crate::activity::tracer::Tracer;
 use crate::apply::Patch;
 use crate::commands::Transaction;
 use crate::keyspace::{KeyEffect, Keyspace, LIBRARIES, Record};
@@ -132,7 +133,9 @@ impl Revert {
     pub fn take_back(&mut self, store: &mut Store, slot: u64, step: u64) -> bool {
         let has_changed = self.visit_changes(store, |twin, [before, after], db, key| {
             twin.track(before, db, key);
-            twin.forget_if_identical(after, db, key);
+            if twin.is_identical(after, db, key) {
+                twin.forget(db, key);
+            }
         });
         if has_changed {
             self.id = xxh3_64_with_seed([slot, step].map(u64::to_le_bytes).as_flattened(), self.id);
@@ -176,42 +179,39 @@ impl Revert {
         has_changed
     }
 
-    /// Keeps the request that the last step has executed. Returns true if that is a patch of this
-    /// undo, and has changed keys.
+    /// Keeps the request that the last step has executed.
     pub fn keep(
         &mut self,
         store: &mut Store,
         request: Command<'_>,
         log: CallLog,
         cause: impl FnOnce() -> Cause,
-    ) -> bool {
+    ) {
         self.twin.store.follow(store);
         if let Some(patch) = Patch::read(request) {
             self.twin.cause = cause();
             return self.observe_patch(store, &patch);
         }
         let is_rolled_back = log.rejection().is_some();
-        let Some(Tracer::Records(mut calls)) = log.tracer.map(|it| it.into_inner()) else {
-            return false;
+        let mut calls = match log.tracer.map(|it| it.into_inner()) {
+            Some(Tracer::Records(traced)) if !is_rolled_back => Call::all(traced),
+            _ => return,
         };
-        if is_rolled_back {
-            return false;
-        }
         let watches = Transaction::read(request).map(|it| it.watches);
         if watches.is_none() {
             self.resolve_conflicts(&calls);
         }
         let watches = watches.unwrap_or_default();
         if watches.is_empty() && !calls.iter().any(|call| self.twin.concerns(call)) {
-            return false;
+            return;
         }
         self.twin.cause = cause();
         let open_before = self.twin.len() + self.twin.conflicts.len();
         self.twin.repeat_request(store, &watches, &mut calls);
         for call in calls.iter().flat_map(|call| call.inner.iter().chain([call])) {
             for (db, key, _) in call.keys() {
-                if self.twin.tracks(db, key) {
-                    self.twin.forget_if_identical(&store.keyspace, db, key);
+                if self.twin.tracks(db, key) && self.twin.is_identical(&store.keyspace, db, key) {
+                    self.twin.supersede(db, key);
                 }
             }
         }
@@ -219,29 +219,32 @@ impl Revert {
         if count > self.superseding.as_ref().map_or(0, |(_, most)| *most) {
             self.superseding = Some((self.twin.cause.clone(), count));
         }
-        false
     }
 
     /// A command that overwrites or deletes a key, whatever it holds, ends its conflict.
     fn resolve_conflicts(&mut self, calls: &[Call]) {
         for call in calls.iter().filter(|call| repeat::overwrites_blindly(call)) {
             for (db, key, _) in call.keys() {
-                self.twin.conflicts.of(db).remove(key);
+                if self.twin.conflicts.of(db).remove(key).is_some() {
+                    self.twin.supersede(db, key);
+                }
             }
         }
     }
 
-    fn observe_patch(&mut self, store: &mut Store, patch: &Patch) -> bool {
+    fn observe_patch(&mut self, store: &mut Store, patch: &Patch) {
         if !rule!(OwnPatchIsNotRepeated, self.has_planned(patch)) {
             self.visit_changes(store, |twin, _, db, key| {
-                rule!(OtherUndoIsConflict, twin.add_conflict(db, key, Reason::OtherUndo));
+                // That undo may have taken back the write that made the key right.
+                if twin.tracks(db, key) || twin.superseded.get(db, key).is_some() {
+                    rule!(OtherUndoIsConflict, twin.add_conflict(db, key, Reason::OtherUndo));
+                }
             });
-            return false;
+            return;
         }
         if patch.is_copy {
             let (changes, copies) = (store.take_audit(), &mut self.copies);
-            changes.visit(|db, key, _, _| _ = copies.of(db).insert(key.into(), ()));
-            return true;
+            return changes.visit(|db, key, _, _| _ = copies.of(db).insert(key.into(), ()));
         }
         self.visit_changes(store, |twin, [before, after], db, key| {
             // A later write may have made the key right after this patch was planned.
@@ -252,7 +255,7 @@ impl Revert {
             if twin.tracks(db, key) && twin.is_right(twin.live(after, db, key), db, key) {
                 twin.forget(db, key);
             }
-        })
+        });
     }
 
     /// The later write that has replaced or removed the most keys of the mistake, and their number.
@@ -274,9 +277,9 @@ impl Revert {
         for (db, key, conflict) in self.twin.conflicts.iter() {
             let effect = Effect::Conflict(&conflict.cause, conflict.reason);
             let copy = self.missing_copy(db, key);
-            let is_copy_blocked = copy
-                .as_ref()
-                .is_some_and(|(name, _)| self.twin.live(&store.keyspace, db, name).is_some());
+            let is_copy_blocked = copy.as_ref().is_some_and(|(name, _)| {
+                self.twin.live(&store.keyspace, db, name).or(self.twin.wanted(db, name)).is_some()
+            });
             let old = copy.map(|(_, old)| old);
             visit(PlannedKey { is_copy_blocked, ..PlannedKey::new((db, key), effect, None, old) });
         }

@@ -48,7 +48,15 @@ pub(crate) fn removal_of_a_missing_element_enters_the_log() {
     let mut rig = Rig::new();
     rig.ask_directly("SADD set a");
     let script = "EVAL return(redis.call('HDEL','unacked','job')) 0";
-    for command in ["DEL missing", "LREM working 1 job", "SADD set a", script] {
+    for command in [
+        "DEL missing",
+        "LREM working 1 job",
+        "SADD set a",
+        "ZREMRANGEBYSCORE due 0 9",
+        "SUNIONSTORE all missing",
+        "XTRIM events MAXLEN 0",
+        script,
+    ] {
         poll(&mut rig);
         let slot = next_slot(&rig);
         assert_eq!(rig.ask(command), ":0");

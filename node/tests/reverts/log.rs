@@ -122,6 +122,10 @@ impl Cluster {
         self.append(Patch::command(encoded)).1.map_or(Ok(()), Err)
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.store.memory_bytes()
+    }
+
     /// Lets time pass, so that no key counts as busy.
     pub(super) fn rest(&mut self) {
         self.time_ms += 10_000;
@@ -166,9 +170,9 @@ impl Planner {
             let is_candidate = is_mistake || Patch::read(command).is_some();
             let (.., log) = apply(store, (slot, entry), |it| revert.begin_step(it, is_candidate));
             match is_mistake {
-                true => revert.take_back(store, slot, 1),
+                true => _ = revert.take_back(store, slot, 1),
                 false => revert.keep(store, command, log, || Cause { slot, ..Cause::default() }),
-            };
+            }
         }
         *replayed_count = cluster.log.len();
     }

@@ -5,11 +5,10 @@ use std::fmt;
 
 use smallvec::SmallVec;
 
+use super::tracer::Tracer;
 use crate::budget::Limit;
 use crate::keyspace::{DATABASES, KeyList};
 use crate::resp::{Command, CommandBuf};
-use crate::revert::matters_without_effect;
-use crate::revert::trace::Tracer;
 
 /// Commands longer than this are recorded only in truncated form (see [`shortened`]).
 const UNSHORTENED_BYTES_MAX: usize = 64 << 10;
@@ -34,6 +33,18 @@ impl Label {
     pub(crate) fn has_flag(self, flag: &str) -> bool {
         self.flags.split(' ').any(|own| own == flag)
     }
+}
+
+/// Whether a write that has changed nothing still matters to an undo, as a `DEL` of a key does that
+/// is missing only by mistake. Pops and conditional writes tell their client that they did nothing.
+fn matters_without_effect(name: &str) -> bool {
+    const NAMES: &str = "del unlink delex hdel srem zrem lrem ltrim xack xackdel xdel xdelex xtrim \
+        xgroup|destroy xgroup|delconsumer sadd zadd geoadd pfadd setbit bitop sort persist \
+        hpersist getex hgetex";
+    NAMES.split(' ').any(|it| it == name)
+        || name.starts_with("zremrange")
+        || name.ends_with("store")
+        || name.contains("expire") && !name.ends_with("time")
 }
 
 /// A set of databases, with one bit for each.

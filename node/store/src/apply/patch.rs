@@ -26,10 +26,14 @@ pub const PATCH_SINCE: u32 = 5;
 
 // Keys in a hidden database.
 const LAST_DIGEST: &[u8] = b"patch-digest";
+const LAST_TIME: &[u8] = b"patch-time";
 /// The start of an edit that is longer than a patch.
 const INCOMPLETE: &[u8] = b"patch-incomplete";
 /// A large collection that is built over several patches.
 const STAGED: &[u8] = b"patch-staged";
+
+/// The parts of an unfinished value are dropped once no patch has come for this long.
+const ABANDONED_MS: u64 = 5 * 60 * 1_000;
 
 /// The planner limits the size of a patch, so this only ends a library's body that never does.
 const STEPS_MAX: usize = 1 << 28;
@@ -149,6 +153,25 @@ impl Store {
         self.patch_state(LAST_DIGEST).try_into().map_or(0, u64::from_le_bytes)
     }
 
+    /// The memory of the value that patches are building. A new plan starts it again.
+    pub fn unfinished_patch_bytes(&self) -> usize {
+        let parts = [INCOMPLETE, STAGED].map(|key| self.keyspace.find(SUBSCRIBERS, key));
+        parts.into_iter().flatten().map(Record::stored_bytes).sum()
+    }
+
+    /// Frees the value that an interrupted undo was building. Its remaining patches are rejected.
+    pub(super) fn drop_abandoned_patches(&mut self) {
+        if self.unfinished_patch_bytes() == 0 {
+            return;
+        }
+        let last_ms = self.patch_state(LAST_TIME).try_into().map_or(0, u64::from_le_bytes);
+        if self.time_ms() >= last_ms + ABANDONED_MS {
+            self.keyspace.remove(SUBSCRIBERS, INCOMPLETE);
+            self.keyspace.remove(SUBSCRIBERS, STAGED);
+            self.set_patch_state(LAST_DIGEST, &(!self.last_patch_digest()).to_le_bytes());
+        }
+    }
+
     fn patch_state(&self, key: &[u8]) -> &[u8] {
         let string = self.keyspace.find(SUBSCRIBERS, key).and_then(|record| record.string().ok());
         string.map_or(b"", |parts| parts.value)
@@ -176,6 +199,7 @@ impl Store {
         let (stats, bytes_before) = (self.stats_if_expired(), self.bytes_without_scripts());
         let outcome = self.atomically(|store| {
             store.set_patch_state(LAST_DIGEST, &digest.to_le_bytes());
+            store.set_patch_state(LAST_TIME, &store.time_ms().to_le_bytes());
             let body = store.assemble(patch)?;
             apply_edits(&mut Db { store, execution }, &body)?;
             request.has_added.set(true);

@@ -1,11 +1,13 @@
 //! Executes a single data command: looks it up in the table, checks permissions and calls its
 //! handler.
 
+use std::cell::RefCell;
+
 use super::acl::ensure_permitted;
 use super::{check, check_version};
+use crate::activity::tracer::{Traced, Tracer};
 use crate::budget::Limit;
 use crate::resp::{Command, Reply, ReplyWriter};
-use crate::revert::trace::intercept;
 use crate::spec::{Access, Handler, Spec};
 use crate::state::{Db, Execution, Outcome, Stop, Store, View, error};
 
@@ -39,11 +41,42 @@ pub(super) fn run_found(
     let Some(tracer) = &execution.log().tracer else {
         return run_untraced(store, execution, spec, command, reply);
     };
-    intercept(tracer, execution, (spec, command), reply, &mut |reply| {
+    intercept(tracer, execution, command, reply, &mut |reply| {
         let count_before = store.keyspace.recorded_count();
         let outcome = run_untraced(store, execution, spec, command, reply);
         (outcome, store.keyspace.has_changed_data_since(count_before))
     })
+}
+
+/// Passes a command to the tracer. `run` executes it, and returns whether it has changed anything.
+fn intercept(
+    tracer: &RefCell<Tracer>,
+    execution: &Execution<'_>,
+    command: Command<'_>,
+    reply: &mut ReplyWriter,
+    run: &mut dyn FnMut(&mut ReplyWriter) -> (Outcome, bool),
+) -> Outcome {
+    let (db, seed, start) = (execution.db.get(), execution.seed(), reply.len_bytes());
+    let earlier_count = match &mut *tracer.borrow_mut() {
+        Tracer::Answers(oracle) if execution.is_in_script => {
+            reply.append_encoded(&oracle.answer(db, command).ok_or(Limit::Steps)?);
+            return Ok(());
+        }
+        Tracer::Answers(_) => 0,
+        Tracer::Records(calls) => calls.len(),
+    };
+    let (outcome, has_changed) = run(reply);
+    if let Tracer::Records(calls) = &mut *tracer.borrow_mut() {
+        let (protocol, inner) = (reply.protocol(), calls.split_off(earlier_count));
+        let reply = match &outcome {
+            Err(Stop::Error(error)) => error.to_bytes(protocol).to_vec(),
+            // A reply is incomplete only if it exceeds a limit, which rolls the request back.
+            _ => reply.make_contiguous().get(start..).unwrap_or_default().to_vec(),
+        };
+        let (command, has_failed) = (command.to_buf(), outcome.is_err());
+        calls.push(Traced { db, command, protocol, seed, reply, has_failed, has_changed, inner });
+    }
+    outcome
 }
 
 fn run_untraced(
@@ -89,7 +122,7 @@ pub(super) fn read(
     let Some(tracer) = &view.execution.log().tracer else {
         return read_untraced(view, spec, command, reply);
     };
-    intercept(tracer, view.execution, (spec, command), reply, &mut |reply| {
+    intercept(tracer, view.execution, command, reply, &mut |reply| {
         (read_untraced(view, spec, command, reply), false)
     })
 }

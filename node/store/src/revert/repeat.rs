@@ -1,20 +1,16 @@
 //! Repeats a later request on the twin, or finds that it cannot be repeated honestly.
 
-use std::cell::RefCell;
-
 use rules::rule;
 
 use super::Reason;
-use super::trace::{Call, Tracer};
+use super::call::Call;
 use super::twin::Twin;
-use crate::activity::CallLog;
 use crate::apply::reply_words;
-use crate::budget::{Budget, Limit};
 use crate::commands::{self, End, Watch};
 use crate::keyspace::{DATABASES, LIBRARIES};
 use crate::resp::number::parse_i64;
 use crate::resp::{Command, CommandBuf, Reply, ReplyWriter};
-use crate::state::{Db, Execution, Outcome, Request, Stop, Store, UserId, error};
+use crate::state::{Db, Stop, Store, error};
 
 /// How a write is repeated.
 #[derive(Clone, Copy, PartialEq)]
@@ -51,8 +47,9 @@ fn class_of(call: &Call) -> Class {
         "msetex" if has(call.command().len().saturating_sub(3)..usize::MAX, &["nx", "xx"]) => {
             Class::Conditional
         }
-        "setnx" | "msetnx" | "hsetnx" | "getset" | "getdel" | "hgetdel" | "delex" | "delifeq"
-        | "increx" | "linsert" | "xreadgroup" | "xclaim" | "xautoclaim" => Class::Conditional,
+        "delex" if call.command().len() > 2 => Class::Conditional,
+        "setnx" | "msetnx" | "hsetnx" | "getset" | "getdel" | "hgetdel" | "delifeq" | "increx"
+        | "linsert" | "xreadgroup" | "xclaim" | "xautoclaim" => Class::Conditional,
         "lpop" | "rpop" | "blpop" | "brpop" | "lmpop" | "blmpop" | "lmove" | "blmove"
         | "rpoplpush" | "brpoplpush" | "spop" | "smove" | "zpopmin" | "zpopmax" | "bzpopmin"
         | "bzpopmax" | "zmpop" | "bzmpop" => Class::Pop,
@@ -73,34 +70,9 @@ fn class_of(call: &Call) -> Class {
     }
 }
 
-/// Whether a write that has changed nothing still matters to an undo, as a `DEL` of a key does that
-/// is missing only by mistake.
-pub(crate) fn matters_without_effect(name: &str) -> bool {
-    matches!(
-        name,
-        "del"
-            | "unlink"
-            | "hdel"
-            | "srem"
-            | "zrem"
-            | "lrem"
-            | "xack"
-            | "xackdel"
-            | "xdel"
-            | "xdelex"
-            | "sadd"
-            | "zadd"
-            | "pfadd"
-            | "setbit"
-            | "persist"
-            | "hpersist"
-            | "getex"
-    ) || name.contains("expire") && !name.ends_with("time")
-}
-
 /// Whether a command gives its keys the same values whatever they hold.
 pub(super) fn overwrites_blindly(call: &Call) -> bool {
-    matches!(call.spec.name, "set" | "setex" | "psetex" | "mset" | "del" | "unlink")
+    matches!(call.spec.name, "set" | "setex" | "psetex" | "mset" | "del" | "unlink" | "delex")
         && class_of(call) == Class::Plain
         && !call.has_failed
 }
@@ -126,9 +98,10 @@ impl Twin {
         keys
     }
 
-    fn add_conflicts(&mut self, call: &Call, reason: Reason) {
+    /// Makes conflicts of the tracked keys that a call writes.
+    pub(super) fn add_conflicts(&mut self, call: &Call, reason: Reason) {
         for (db, key, _) in call.keys().into_iter().filter(|(.., is_read)| !is_read) {
-            self.add_conflict(db, key, reason);
+            self.add_conflict_if_tracked(db, key, reason);
         }
     }
 
@@ -141,82 +114,53 @@ impl Twin {
     ) {
         if rule!(WatchedKeyIsConflict, calls.iter().any(|call| call.has_changed)) {
             for watch in watches {
-                self.add_conflict(watch.db, watch.key, Reason::ReliedOnValue);
+                self.add_conflict_if_tracked(watch.db, watch.key, Reason::ReliedOnValue);
             }
         }
-        // The keys of which a transaction has read other data than the twin has.
-        let mut misread = Vec::new();
+        self.misread.clear();
         for call in calls {
-            if !call.inner.is_empty() {
-                self.repeat_script(actual, call);
-                continue;
-            }
-            let keys = self.tracked_keys(call);
-            if call.spec.consumes() && !call.has_failed && class_of(call) == Class::Plain {
-                for (db, key, _) in &keys {
-                    if rule!(DrainedKeyIsConflict, misread.contains(&(*db, key.to_vec()))) {
-                        self.add_conflict(*db, key, Reason::ReliedOnValue);
-                    }
-                }
-            }
-            if self.repeat(call).is_some() && call.spec.is_read() {
-                misread.extend(keys.iter().map(|(db, key, _)| (*db, key.to_vec())));
+            match call.inner.is_empty() {
+                true => _ = self.repeat(call),
+                false => self.repeat_script(actual, call),
             }
         }
     }
 
-    /// Runs a script again with the twin's replies, and repeats its calls for as long as it makes
-    /// the same ones. If it really changed something after that, it relied on wrong data.
-    fn repeat_script(&mut self, actual: &Store, script: &mut Call) {
-        if !script.inner.iter().any(|call| call.spec.is_write()) || !self.concerns(script) {
-            return;
-        }
-        let calls = std::mem::take(&mut script.inner);
-        let rerun =
-            Rerun { twin: std::mem::take(self), calls, agreed_count: 0, misled: Vec::new() };
-        let mut log = CallLog::default();
-        log.tracer = Some(Box::new(RefCell::new(Tracer::Reruns(Box::new(rerun)))));
-        let budget = Budget::new(actual.steps_max(), isize::MAX as usize);
-        let request = Request::new(budget, UserId::OPEN, &log);
-        let execution = Execution::new(script.db, actual.time_ms(), script.seed, &request);
-        let reply = &mut ReplyWriter::new(script.protocol, 0);
-        // The script is aborted at its first other call.
-        let _ = commands::run(&mut actual.clone(), &execution, script.command(), reply);
-        let Some(Tracer::Reruns(rerun)) = log.tracer.map(|it| it.into_inner()) else {
-            unreachable!("a tracer keeps its kind")
-        };
-        let Rerun { twin, calls, agreed_count, misled } = *rerun;
-        *self = twin;
-        let rest = &calls[agreed_count..];
-        if rule!(MisledScriptIsConflict, rest.iter().any(|call| call.has_changed)) {
-            for (db, key) in misled {
-                self.add_conflict(db, &key, Reason::ReliedOnValue);
-            }
-            for call in rest {
-                self.add_conflicts(call, Reason::ReliedOnValue);
-            }
-        }
-        script.inner = calls;
-    }
-
-    fn repeat(&mut self, call: &Call) -> Difference {
+    pub(super) fn repeat(&mut self, call: &Call) -> Difference {
         if call.spec.keys.is_empty() {
             self.repeat_for_all_keys(call);
             return None;
+        }
+        let class = class_of(call);
+        // A request that reads data and then destroys it has not returned what only the twin has.
+        if overwrites_blindly(call)
+            || class == Class::Plain && call.spec.consumes() && !call.has_failed
+        {
+            for (db, key, _) in self.tracked_keys(call) {
+                if rule!(DrainedKeyIsConflict, self.misread.contains(&(db, key.to_vec()))) {
+                    self.add_conflict(db, key, Reason::ReliedOnValue);
+                }
+            }
         }
         let keys = self.tracked_keys(call);
         if keys.is_empty() {
             return None;
         }
-        let (class, has_all_keys) = (class_of(call), keys.len() == call.keys().len());
-        let is_null =
-            matches!(Reply::take(&mut &call.reply[..]), Some(Reply::Null | Reply::NullArray));
+        let has_all_keys = keys.len() == call.keys().len();
+        // `has_changed` is also true if a command has only removed an expired key.
+        let is_empty = matches!(
+            &call.reply[..],
+            b"_\r\n" | b"$-1\r\n" | b"*-1\r\n" | b"*0\r\n" | b"~0\r\n" | b":0\r\n"
+        );
         let is_refused = match class {
             Class::Plain => {
                 rule!(WriteWithoutEffectIsRepeated, false, instead_of = !call.has_changed)
             }
             Class::Stores => false,
-            _ => !call.has_changed || (is_null && call.spec.name == "xreadgroup"),
+            Class::Pop | Class::PushIfExists | Class::AddEntry => is_empty,
+            Class::Conditional | Class::Unrepeatable => {
+                !call.has_changed || (is_empty && call.spec.name == "xreadgroup")
+            }
         };
         let reply = if call.spec.is_read() || call.has_failed || is_refused {
             // The client was told that nothing happened, so nothing does.
@@ -233,7 +177,11 @@ impl Twin {
         } else {
             self.repeat_write(call, class).filter(|_| has_all_keys)
         };
-        reply.filter(|reply| *reply != call.reply)
+        let difference = reply.filter(|reply| *reply != call.reply);
+        if difference.is_some() && call.spec.is_read() {
+            self.misread.extend(keys.iter().map(|(db, key, _)| (*db, key.to_vec())));
+        }
+        difference
     }
 
     /// Executes a command on the twin, and rolls it back unless `keeps` accepts its reply. Returns
@@ -256,8 +204,12 @@ impl Twin {
                 if keeps(reply.make_contiguous()) { Ok(()) } else { Err(error("ERR not kept")) }
             })
         });
-        for (db, key, _) in tracked {
-            self.keep_tracking(db, key);
+        for key @ (db, name, _) in call.keys() {
+            match tracked.contains(&key) {
+                true => self.keep_tracking(db, name),
+                // The command may have created it, without knowing its real value.
+                false => self.forget(db, name),
+            }
         }
         if outcome.is_ok() { Ok(reply.into_bytes()) } else { Err(reply.into_bytes()) }
     }
@@ -283,12 +235,15 @@ impl Twin {
             Class::Pop => call.command.clone(),
             Class::Stores if self.overwrites_from_right_data(call) => {
                 for (db, key, _) in tracked {
-                    self.forget(db, key);
+                    self.supersede(db, key);
                 }
                 return None;
             }
             Class::Stores | Class::Unrepeatable => {
-                self.add_conflicts(call, Reason::Unrepeatable);
+                // A key that was made from wrong data is wrong too.
+                for (db, key, _) in call.keys().into_iter().filter(|(.., is_read)| !is_read) {
+                    self.add_conflict(db, key, Reason::Unrepeatable);
+                }
                 return None;
             }
         };
@@ -317,9 +272,10 @@ impl Twin {
         for (db, key, _) in tracked.iter().filter(|(.., is_read)| !is_read) {
             let usage = self.usage_mut(*db, key);
             usage.written_ms = now_ms;
-            if !name.contains("expire") {
-                usage.counts = matches!(name, "incr" | "decr" | "incrby" | "decrby" | "hincrby");
-            }
+            // A hash may have counters beside other fields.
+            let is_unaffected = name.contains("expire") || name.starts_with('h');
+            usage.counts = usage.counts && is_unaffected
+                || matches!(name, "incr" | "decr" | "incrby" | "decrby" | "hincrby");
             let is_trim = matches!(name, "xadd" | "xtrim");
             usage.is_capped |= is_trim && call.command().words().take(6).any(|it| it == b"~");
             if matches!(name, "lpush" | "lpushx" | "rpush" | "rpushx") {
@@ -394,20 +350,28 @@ impl Twin {
             "swapdb" if database(1) != database(2) => (vec![database(1), database(2)], false),
             "function|flush" => (vec![LIBRARIES], true),
             "function|restore" => (vec![LIBRARIES], false),
-            "function|delete" => return self.forget(LIBRARIES, call.word(2)),
-            "function|load" => return self.forget(LIBRARIES, &reply_words(&call.reply).concat()),
+            "function|delete" => return self.replace_library(call.word(2)),
+            "function|load" => return self.replace_library(&reply_words(&call.reply).concat()),
             _ => return,
         };
         self.visit(|twin, db, key| {
             match is_repeatable {
                 _ if !databases.contains(&db) => {}
-                true => twin.forget(db, key),
+                true => twin.supersede(db, key),
                 false => twin.add_conflict(db, key, Reason::Unrepeatable),
             }
             true
         });
         for db in databases.into_iter().filter(|_| is_repeatable) {
-            self.conflicts.of(db).clear();
+            for key in std::mem::take(self.conflicts.of(db)).into_keys() {
+                self.supersede(db, &key);
+            }
+        }
+    }
+
+    fn replace_library(&mut self, name: &[u8]) {
+        if self.tracks(LIBRARIES, name) {
+            self.supersede(LIBRARIES, name);
         }
     }
 }
@@ -424,34 +388,5 @@ impl super::twin::Usage {
             self.workers_end = Some(end);
         }
         self.popped_at
-    }
-}
-
-/// A script that runs again, with the replies that it would have got without the mistake.
-pub(crate) struct Rerun {
-    twin: Twin,
-    /// The calls that it really made, and how many of them it has made again.
-    calls: Vec<Call>,
-    agreed_count: usize,
-    /// The keys for which it has got other replies than it really did.
-    misled: Vec<(u8, Vec<u8>)>,
-}
-
-impl Rerun {
-    pub(super) fn answer(
-        &mut self,
-        db: u8,
-        command: Command<'_>,
-        reply: &mut ReplyWriter,
-    ) -> Outcome {
-        let next = self.calls.get(self.agreed_count);
-        let call = next.filter(|it| it.db == db && it.command() == command).ok_or(Limit::Steps)?;
-        self.agreed_count += 1;
-        let difference = self.twin.repeat(call);
-        if difference.is_some() {
-            self.misled.extend(call.keys().into_iter().map(|(db, key, _)| (db, key.to_vec())));
-        }
-        reply.append_encoded(difference.as_ref().unwrap_or(&call.reply));
-        Ok(())
     }
 }

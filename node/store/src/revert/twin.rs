@@ -75,8 +75,11 @@ pub(super) struct Twin {
     pub(super) usages: KeyMap<Usage>,
     /// These keys are no longer tracked.
     pub(super) conflicts: KeyMap<Conflict>,
-    /// The write that is being repeated.
+    /// The keys that a later write has made right.
+    pub(super) superseded: KeyMap<()>,
+    /// The write that is being repeated, and the keys of which it has read wrong data so far.
     pub(super) cause: Cause,
+    pub(super) misread: Vec<(u8, Vec<u8>)>,
 }
 
 impl Twin {
@@ -142,22 +145,28 @@ impl Twin {
         }
     }
 
-    /// Stops tracking a key if its two records are identical. Returns whether it did.
-    pub(super) fn forget_if_identical(&mut self, actual: &Keyspace, db: u8, key: &[u8]) -> bool {
-        let [have, want] = [self.live(actual, db, key), self.wanted(db, key)];
-        let is_identical = have.map(Record::state_hash) == want.map(Record::state_hash);
-        if is_identical {
-            self.forget(db, key);
-        }
-        is_identical
+    /// Stops tracking a key, because a later write has made it right.
+    pub(super) fn supersede(&mut self, db: u8, key: &[u8]) {
+        self.forget(db, key);
+        self.superseded.of(db).insert(key.into(), ());
     }
 
+    pub(super) fn is_identical(&self, actual: &Keyspace, db: u8, key: &[u8]) -> bool {
+        let [have, want] = [self.live(actual, db, key), self.wanted(db, key)];
+        have.map(Record::state_hash) == want.map(Record::state_hash)
+    }
+
+    /// Makes any key a conflict, unless it already is one.
     pub(super) fn add_conflict(&mut self, db: u8, key: &[u8], reason: Reason) {
+        let (cause, old) = (self.cause.clone(), self.wanted(db, key).cloned());
+        let conflict = Conflict { cause, reason, old, can_lapse: reason == Reason::NameTaken };
+        self.conflicts.of(db).entry(key.into()).or_insert(conflict);
+        self.forget(db, key);
+    }
+
+    pub(super) fn add_conflict_if_tracked(&mut self, db: u8, key: &[u8], reason: Reason) {
         if self.tracks(db, key) {
-            let (cause, old) = (self.cause.clone(), self.wanted(db, key).cloned());
-            let can_lapse = reason == Reason::NameTaken;
-            self.conflicts.of(db).insert(key.into(), Conflict { cause, reason, old, can_lapse });
-            self.forget(db, key);
+            self.add_conflict(db, key, reason);
         }
     }
 

@@ -71,6 +71,6 @@ fn since_accepts_durations_and_timestamps_and_reports_omitted_lines() {
         let output = since(time, "1").expect(0).prints("n1 has more lines since that time");
         assert_eq!(output.stdout.trim_end(), all[2]);
     }
-    since(&words, "1").expect(2).prints("a timestamp with a time zone");
+    since("yesterday", "1").expect(2).prints("expected a time such as 14:05");
     since("2999-01-01T00:00Z", "1").expect(2).prints("in the future");
 }

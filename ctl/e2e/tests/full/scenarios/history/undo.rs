@@ -78,6 +78,21 @@ fn undo_changes_only_what_the_mistake_changed() {
     send(redis, &["HSET settings a 1 b 2", "HINCRBY settings a 10", "HINCRBY settings b 10"]);
     undo("--since 10m --command hincrby").expect(0).prints("searched from").prints("2 writes");
     assert_eq!(ask::<Vec<usize>>(redis, "HMGET settings a b"), [1, 2]);
+    // A window takes back an undo only on request.
+    let window = format!(
+        "--since {} --key settings",
+        cluster.writes("--command undo").last().unwrap()["time"]
+    );
+    undo(&window).expect(2).prints("found no such write");
+    undo(&format!("{window} --command undo")).expect(0);
+    assert_eq!(ask::<Vec<usize>>(redis, "HMGET settings a b"), [11, 12]);
+
+    let first = cluster.mistake(redis, "UNLINK settings");
+    send(redis, &["UNLINK settings"]);
+    let kept = undo(&first).expect(REFUSED).prints("select both").stdout;
+    let second = kept.split_once("kept: UNLINK at ").expect(&kept).1.split(' ').next().unwrap();
+    undo(&format!("{first} {second}")).expect(0);
+    assert_eq!(ask::<usize>(redis, "HLEN settings"), 2);
     undo("--since 10m --user nobody").expect(2).prints("found no such write from");
     undo("99999.1").expect(2).prints("no write at position 99999.1");
 }
