@@ -337,6 +337,7 @@ impl Consensus {
             service: self.service(now),
             leader: self.replica.leader().or(self.to_data.consensus_status.leader),
             members: self.client_addresses(),
+            learners: self.learners(),
             redirect_to: member.map(|member| member.client_address.clone()),
             disks_are_full: self.rejects_growth(),
             own_bytes_max: self.own_bytes_max(),
@@ -345,6 +346,16 @@ impl Consensus {
             others_listen: self.replica.peers_that_want_reports(now).next().is_some(),
             batch_bytes_max: self.batch_bytes_max(),
         }
+    }
+
+    fn learners(&self) -> Vec<u32> {
+        let configuration = self.configuration();
+        configuration
+            .members
+            .keys()
+            .filter(|id| !configuration.is_voter(**id))
+            .map(|id| id.0)
+            .collect()
     }
 
     /// Returns each member's id and client address. This runs in every iteration, so the list is

@@ -94,6 +94,8 @@ pub struct ConsensusStatus {
     pub leader: Option<NodeId>,
     /// The id and client address of each member.
     pub members: Arc<[(u32, String)]>,
+    /// The members that do not vote.
+    pub learners: Vec<u32>,
     /// If `redirect` is enabled and another node is a working leader, that node's client address.
     pub redirect_to: Option<String>,
     /// Whether the disk is full on the leader or on too many followers.

@@ -372,7 +372,7 @@ impl Report {
             0 => info!("stopped"),
             clients => warn!(
                 clients,
-                "stopped before all clients had their replies; their writes may still be executed"
+                "stopped before all clients had their replies; their writes may still be executed, and elements that they popped are lost"
             ),
         }
     }

@@ -268,6 +268,9 @@ pub struct Status {
     /// `None` on nodes of release 0.4.
     #[borsh(skip)]
     pub roster: Option<Roster>,
+    /// The members that do not vote. It is sent only with a roster.
+    #[borsh(skip)]
+    pub learners: Vec<u32>,
 }
 
 /// Which optional requests a node supports within the same protocol [`VERSION`]. A higher value
@@ -291,6 +294,9 @@ impl Status {
         if self.capabilities != Capabilities::default() || self.roster.is_some() {
             bytes.extend(encode(&(&self.shareable, self.capabilities.0, &self.pops)));
             bytes.extend(self.roster.iter().flat_map(encode));
+            if self.roster.is_some() && !self.learners.is_empty() {
+                bytes.extend(encode(&self.learners));
+            }
         } else if !self.shareable.is_empty() {
             bytes.extend(encode(&self.shareable));
         }
@@ -308,6 +314,9 @@ impl Status {
         }
         if !body.is_empty() {
             status.roster = Some(decode(&mut body)?);
+        }
+        if !body.is_empty() {
+            status.learners = decode(&mut body)?;
         }
         Some(status)
     }

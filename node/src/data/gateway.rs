@@ -241,6 +241,7 @@ impl Data {
                 connected: connected_peers,
                 absent: absent_peers,
             }),
+            learners: self.consensus_status.learners.clone(),
         }
     }
 }

@@ -49,6 +49,7 @@ fn gateway_protocol_keeps_its_format() {
         capabilities: Capabilities::default(),
         pops: Vec::new(),
         roster: None,
+        learners: Vec::new(),
     };
     let pop = CommandBuf::of(["BLPOP", "k", "0"]);
     let mut today = Vec::new();

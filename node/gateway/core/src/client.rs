@@ -120,6 +120,8 @@ enum Phase {
     StandingIn {
         index: u8,
         has_popped: bool,
+        /// Whether it no longer downloads the reply, because that exceeded the memory limit.
+        was_evicted: bool,
     },
     /// The upstream connection is closed. The gateway flushes the remaining replies and then closes
     /// the client.

@@ -67,7 +67,11 @@ impl Clients {
     /// Closes a client and drops its replies, to free its memory.
     pub(crate) fn evict(&mut self, socket: Socket, shared: &mut Shared) {
         shared.sockets.close(socket);
-        self.change_and_count(socket, shared, |it, shared| it.close(Some(Reason::Memory), shared));
+        self.change_and_count(socket, shared, |client, shared| {
+            if !client.evict_stand_in(shared) {
+                client.close(Some(Reason::Memory), shared);
+            }
+        });
     }
 
     fn change_and_count(

@@ -25,6 +25,11 @@ fn frame_is_read_only_when_it_is_complete() {
             ..Status::default()
         })),
         Frame::Status(Box::new(Status { roster: Some(Roster::default()), ..Status::default() })),
+        Frame::Status(Box::new(Status {
+            roster: Some(Roster::default()),
+            learners: vec![4],
+            ..Status::default()
+        })),
         Frame::RollCall(vec![GatewayReport::default()]),
         Frame::Multicast {
             tokens: &[[1; 8], [2; 8]],

@@ -30,7 +30,7 @@ impl Client {
         let Ok(index) = u8::try_from(index) else { return };
         let socket = shared.sockets.new_id();
         let stand_in = Client {
-            phase: Phase::StandingIn { index, has_popped: false },
+            phase: Phase::StandingIn { index, has_popped: false, was_evicted: false },
             state: self.state.with_only_credentials(),
             chunk: self.chunk.take(),
             ..Client::new(socket, shared.now_us)
@@ -42,6 +42,15 @@ impl Client {
         matches!(self.phase, Phase::StandingIn { .. })
     }
 
+    /// Frees the memory of a stand-in without closing it, once. Only a reply takes much memory, so
+    /// the pop has taken something. Returns false if the client must be closed instead.
+    pub(crate) fn evict_stand_in(&mut self, shared: &mut Shared) -> bool {
+        let Phase::StandingIn { index, was_evicted: false, .. } = self.phase else { return false };
+        self.phase = Phase::StandingIn { index, has_popped: true, was_evicted: true };
+        self.close_upstream(shared);
+        true
+    }
+
     /// Handles the replies to a stand-in's two requests. Returns false for any other frame.
     pub(super) fn handle_as_stand_in(
         &mut self,
@@ -49,7 +58,7 @@ impl Client {
         frame: &Frame<'_>,
         shared: &mut Shared,
     ) -> bool {
-        let (Phase::StandingIn { index, has_popped }, Some(chunk), Some(upstream)) =
+        let (Phase::StandingIn { index, has_popped, .. }, Some(chunk), Some(upstream)) =
             (&mut self.phase, &mut self.chunk, &mut self.upstream)
         else {
             return false;

@@ -5,7 +5,7 @@ use resp::gateway::{Capabilities, Chunk, Request};
 use rules::{required, rule};
 
 use super::broadcasting::invalid_command;
-use super::{Client, PAUSE_BYTES, Shared};
+use super::{Client, PAUSE_BYTES, Phase, Shared};
 use crate::broadcast;
 use crate::new_chunk::{self, Form};
 use crate::sent_chunk::SentChunk;
@@ -24,7 +24,12 @@ impl Client {
             // this one.
             let last = upstream.awaited.back();
             if !matches!(last, Some(Awaited::Chunk(_) | Awaited::Settle | Awaited::PutBack)) {
-                let request = chunk.begin_settle();
+                let request = match self.phase {
+                    Phase::StandingIn { has_popped: true, .. } => {
+                        Request::SettlePart { id: chunk.id, indexes: 0..0 }
+                    }
+                    _ => chunk.begin_settle(),
+                };
                 upstream.send_request(&request, Some(Awaited::Settle), &mut shared.sockets);
             }
             return;

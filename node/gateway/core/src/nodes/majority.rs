@@ -1,4 +1,4 @@
-//! Tells an outage, in which no majority of the members is connected, from a slow failover.
+//! Tells an outage, in which no majority of the voters is connected, from a slow failover.
 
 use rules::rule;
 
@@ -26,8 +26,9 @@ impl Nodes {
     fn has_majority(&self, node: &Node) -> bool {
         let Some(cluster) = &self.cluster else { return false };
         let is_reached = |id: &u32| node.id == Some(*id) || node.exchange.has_peer(*id);
-        let count = cluster.members.iter().filter(|(id, _)| is_reached(id)).count();
-        node.condition.is_responding() && count > cluster.members.len() / 2
+        let voters = cluster.members.iter().filter(|(id, _)| !cluster.learners.contains(id));
+        let count = voters.clone().filter(|(id, _)| is_reached(id)).count();
+        node.condition.is_responding() && count > voters.count() / 2
     }
 
     /// Whether commands must stay in the gateway, where they can still be dropped.

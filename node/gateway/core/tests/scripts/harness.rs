@@ -44,6 +44,7 @@ pub(crate) fn status(node: u32, members: &[u32]) -> Status {
         capabilities: Capabilities::default(),
         pops: vec!["blpop".into()],
         roster: None,
+        learners: Vec::new(),
     }
 }
 

@@ -7,6 +7,7 @@ mod harness;
 mod idle;
 mod limits;
 mod members;
+mod outages;
 mod paths;
 mod probes;
 mod reroutes;
