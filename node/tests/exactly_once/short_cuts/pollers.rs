@@ -35,6 +35,18 @@ const COMMANDS: &[&str] = &[
     "SINTERSTORE none s none",
     "ZADD z NX 1 a",
     "ZPOPMIN z",
+    "ZPOPMAX none",
+    "ZMPOP 1 none MIN",
+    "LPOP none",
+    "LMPOP 2 none l LEFT",
+    "RPOPLPUSH none l",
+    "RPUSHX none a",
+    "LINSERT none BEFORE a b",
+    "SPOP none",
+    "SMOVE none s a",
+    "SET none v XX",
+    "GETDEL none",
+    "HGETDEL none FIELDS 1 f",
     "HSETNX h f v",
     "HPEXPIRE h 300 NX FIELDS 1 f",
     "PFADD p a",
@@ -81,7 +93,7 @@ pub(super) fn run(run: &mut Run) {
         }
         if round == ROUNDS - 20 {
             (0..3).for_each(|index| run.rig.cluster.set_full(index, true));
-            run.end_round(5 * ROUND_MS);
+            run.end_round(15 * ROUND_MS);
         }
         run.rig.cluster.send(leader, watcher, "WATCH k l s z h x");
         for _ in 0..16 {

@@ -1,6 +1,6 @@
 //! Tests of writes and pops whose clients cannot wait. `node/tests/exactly_once` has more.
 
-use resp::gateway::{Frame, Roster};
+use resp::gateway::{Capabilities, Frame, Roster};
 
 use crate::harness::{Harness, MEMORY_BYTES_MAX};
 
@@ -27,6 +27,9 @@ fn only_voters_make_a_majority() {
 #[test]
 fn pop_is_put_back_although_its_reply_exceeds_the_memory_limit() {
     let mut harness = Harness::new(&["n1"]);
+    // Only nodes with these capabilities name their pops.
+    harness.nodes.values_mut().for_each(|status| status.capabilities = Capabilities::BASIC);
+    harness.run_ticks(1);
     let client = harness.gateway.accept();
     harness.send(client, "BLPOP q 0");
     let (reply, mut frame) = (vec![b'*'; 2 * MEMORY_BYTES_MAX], Vec::new());
