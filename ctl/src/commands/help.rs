@@ -13,7 +13,7 @@ pub fn command() -> Command {
     let command = Cli::command();
     let bold = command.get_styles().get_literal();
     let usage = "paxosctl [-i INVENTORY] COMMAND";
-    let mut text = format!("{{about}}\n{bold}Usage:{bold:#} {usage} [OPTIONS]\n\n");
+    let mut text = format!("{{about}}\n{bold}Usage:{bold:#} {usage} [OPTIONS]\n");
     for (title, lines) in [
         ("Set up", command_summaries::<SetUp>()),
         ("Inspect", command_summaries::<Inspect>()),

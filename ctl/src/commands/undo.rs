@@ -22,7 +22,7 @@ const CONTINUE_HINT: &str = "run the same command again; it continues where it s
 const CONFLICT_HINT: &str = "to undo the rest, add --skip-conflicts. To also get the old values \
                              under other names, add --copy-conflicts SUFFIX";
 
-/// Take back writes, and keep everything that was written since.
+/// Take back writes, and keep what was written since.
 ///
 /// Each key that the selected writes changed gets the value that it would have without them: its old
 /// value, with all later writes repeated. Applications can keep running. The command shows a plan,

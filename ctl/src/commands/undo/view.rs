@@ -147,7 +147,7 @@ fn notes(plan: &Plan) -> Vec<String> {
     if plan.expiring_count > 0 {
         notes.push(format!(
             "{} will return with a TTL. A lock among them is held until it expires, even if a \
-             script has tried to release it",
+             script has tried to release it, and a job that was running may run again",
             pluralize(plan.expiring_count, "key")
         ));
     }
