@@ -189,7 +189,7 @@ impl Worker<'_> {
         if !libraries.is_empty() {
             sentences.push(format!(
                 "functions are not recovered, and these libraries differ from the cluster's: {}. \
-                 Serve the backup with `paxosctl run --from`, and read them with `FUNCTION DUMP`",
+                 Serve the backup with `paxosctl run --from FILE`, and read them with `FUNCTION DUMP`",
                 summarize_names(libraries.keys(), libraries.len())
             ));
         }

@@ -74,7 +74,9 @@ fn info_and_slowlog_count_what_the_node_has_executed() {
         assert!(info.contains(part), "{part}: {info}");
     }
     assert!(!info.contains("used_memory_rss:0"), "{info}");
-    assert!(info.contains("used_memory_peak_perc:0."), "{info}");
+    let bytes = |name| info.lines().find_map(|it| it.strip_prefix(name)?.parse::<f64>().ok());
+    let percent = 100.0 * bytes("used_memory:").unwrap() / bytes("used_memory_peak:").unwrap();
+    assert!(info.contains(&format!("used_memory_peak_perc:{percent:.2}%")), "{info}");
 }
 
 #[test]

@@ -207,7 +207,7 @@ async fn clients_beyond_the_open_file_limit_are_rejected_and_the_others_are_serv
         rejected.expect("-ERR max number of clients reached");
         rejected.expect_eof();
     }
-    readiness::until_not_ready(&gateway, &cluster, "its open file limit").await;
+    readiness::until_not_ready(&gateway, &cluster, "its limits on open files").await;
     drop(clients);
     gateway.until_metric("commands_total", |count| count == 100.0).await;
     gateway.until_metric("clients", |count| count == 0.0).await;
