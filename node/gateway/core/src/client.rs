@@ -97,6 +97,8 @@ pub(crate) struct Client {
     /// Whether this client's last blocking pop (such as `BLPOP`) actually had to wait. If so, the
     /// next one will probably wait too, so it is not sent on a shared upstream connection.
     last_pop_blocked: bool,
+    /// Whether its unsent output has a long reply to a blocking pop, which an eviction would lose.
+    holds_popped: bool,
     /// Whether a node declined to run the oldest pending transaction as a single chunk. The gateway
     /// then sends its commands one by one, and the node queues them until `EXEC`.
     is_declined: bool,
@@ -148,6 +150,7 @@ impl Client {
             sharing: Sharing::No,
             shares_from_us: 0,
             last_pop_blocked: false,
+            holds_popped: false,
             is_declined: false,
             search: Search::default(),
             abandonment: AbandonmentDetector::default(),
@@ -240,6 +243,7 @@ impl Client {
         }
 
         let unread_bytes = shared.sockets.unsent(self.socket).len();
+        self.holds_popped = self.holds_popped && !shared.sockets.is_flushed(self.socket);
         if self.phase == Phase::Closing && shared.sockets.is_flushed(self.socket) {
             shared.sockets.close(self.socket);
             return false;
@@ -434,6 +438,7 @@ impl Client {
         match self.chunk.as_mut().expect("a chunk is in flight").note_reply() {
             ReplyStatus::New => {
                 self.abandonment.note_write(shared.now_us, &mut shared.sockets);
+                self.note_popped(reply, &shared.nodes);
                 self.forward_reply(reply, shared);
             }
             ReplyStatus::Unneeded => {}

@@ -3,7 +3,6 @@
 use rustc_hash::FxHashMap;
 
 use crate::client::{Client, Shared};
-use crate::events::Reason;
 use crate::sockets::Socket;
 
 #[derive(Debug)]
@@ -67,11 +66,7 @@ impl Clients {
     /// Closes a client and drops its replies, to free its memory.
     pub(crate) fn evict(&mut self, socket: Socket, shared: &mut Shared) {
         shared.sockets.close(socket);
-        self.change_and_count(socket, shared, |client, shared| {
-            if !client.evict_stand_in(shared) {
-                client.close(Some(Reason::Memory), shared);
-            }
-        });
+        self.change_and_count(socket, shared, Client::evict);
     }
 
     fn change_and_count(
@@ -108,8 +103,8 @@ impl Clients {
         self.memory_bytes
     }
 
-    /// Returns the memory usage and socket of the client that uses the most memory.
+    /// Returns the highest [`Client::eviction_rank`], with its client's socket.
     pub(crate) fn largest(&self) -> Option<(usize, Socket)> {
-        self.by_socket.iter().map(|(socket, counted)| (counted.bytes, *socket)).max()
+        self.by_socket.iter().map(|(socket, it)| (it.client.eviction_rank(it.bytes), *socket)).max()
     }
 }

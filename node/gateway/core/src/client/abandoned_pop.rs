@@ -14,6 +14,9 @@ use crate::nodes::Nodes;
 use crate::state::is_error;
 use crate::upstream::Awaited;
 
+/// A shorter reply does not make its client the largest.
+const LONG_REPLY_BYTES: usize = 16 << 10;
+
 impl Client {
     /// Whether the oldest pending command is a blocking pop, such as `BRPOP`.
     pub(super) fn awaits_pop(&self, nodes: &Nodes) -> bool {
@@ -42,13 +45,29 @@ impl Client {
         matches!(self.phase, Phase::StandingIn { .. })
     }
 
-    /// Frees the memory of a stand-in without closing it, once. Only a reply takes much memory, so
-    /// the pop has taken something. Returns false if the client must be closed instead.
-    pub(crate) fn evict_stand_in(&mut self, shared: &mut Shared) -> bool {
-        let Phase::StandingIn { index, was_evicted: false, .. } = self.phase else { return false };
-        self.phase = Phase::StandingIn { index, has_popped: true, was_evicted: true };
-        self.close_upstream(shared);
-        true
+    /// Call this before a reply is forwarded.
+    pub(super) fn note_popped(&mut self, reply: &[u8], nodes: &Nodes) {
+        self.holds_popped |= reply.len() >= LONG_REPLY_BYTES && self.awaits_pop(nodes);
+    }
+
+    /// Ranks a client that uses this much memory for eviction. A pop whose reply is still arriving
+    /// can be put back, so its client goes before one that already holds the element.
+    pub(crate) fn eviction_rank(&self, bytes: usize) -> usize {
+        if self.holds_popped { bytes / 16 } else { bytes }
+    }
+
+    /// Frees the client's memory. A stand-in survives that once: only a reply takes much memory, so
+    /// its pop has taken something, and it need not download that again.
+    pub(crate) fn evict(&mut self, shared: &mut Shared) {
+        if let Phase::StandingIn { index, was_evicted: false, .. } = self.phase {
+            self.phase = Phase::StandingIn { index, has_popped: true, was_evicted: true };
+            self.close_upstream(shared);
+            return;
+        }
+        if self.holds_popped {
+            shared.sockets.report(Event::PopLost { why: Reason::Memory.to_string() });
+        }
+        self.close(Some(Reason::Memory), shared);
     }
 
     /// Handles the replies to a stand-in's two requests. Returns false for any other frame.

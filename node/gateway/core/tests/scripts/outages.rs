@@ -24,12 +24,34 @@ fn only_voters_make_a_majority() {
     }
 }
 
-#[test]
-fn pop_is_put_back_although_its_reply_exceeds_the_memory_limit() {
+/// Only nodes with these capabilities name their pops.
+fn with_pops() -> Harness {
     let mut harness = Harness::new(&["n1"]);
-    // Only nodes with these capabilities name their pops.
     harness.nodes.values_mut().for_each(|status| status.capabilities = Capabilities::BASIC);
     harness.run_ticks(1);
+    harness
+}
+
+#[test]
+fn client_whose_element_can_be_put_back_is_evicted_before_a_larger_one() {
+    let mut harness = with_pops();
+    let [(served, first), (waiting, second)] = [1, 2].map(|session| {
+        let client = harness.gateway.accept();
+        harness.send(client, "BLPOP q 0");
+        harness.expect(&format!("link; open {session}"), &[Frame::End]);
+        harness.expect(&format!("chunk {session}.1+0; BLPOP q 0"), &[]);
+        (client, harness.upstream().0)
+    });
+    let (reply, mut frame) = (vec![b'*'; MEMORY_BYTES_MAX * 3 / 4], Vec::new());
+    Frame::Executed(&reply).put(&mut frame);
+    harness.reply(first, &[Frame::Executed(&reply), Frame::End]);
+    harness.receive(second, &frame[..MEMORY_BYTES_MAX / 3]);
+    assert_eq!([served, waiting].map(|client| harness.is_closed(client)), [false, true]);
+}
+
+#[test]
+fn pop_is_put_back_although_its_reply_exceeds_the_memory_limit() {
+    let mut harness = with_pops();
     let client = harness.gateway.accept();
     harness.send(client, "BLPOP q 0");
     let (reply, mut frame) = (vec![b'*'; 2 * MEMORY_BYTES_MAX], Vec::new());
