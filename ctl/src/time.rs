@@ -4,22 +4,22 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
+use crate::error::Error;
+
 /// Parses a time into milliseconds since the Unix epoch. A time without a date is today's.
 pub fn parse(text: &str) -> Result<u64, String> {
     let time = parse_at(text.trim(), &ZonedDateTime::now())?;
     Ok(time.as_millisecond().try_into().unwrap_or(0))
 }
 
-/// Like [`parse`], for the start of a range, which cannot be in the future.
-pub fn parse_start(text: &str) -> Result<u64, String> {
-    let time_ms = parse(text)?;
-    if i128::from(time_ms) > Timestamp::now().as_millisecond().into() {
-        return Err(format!(
-            "{} is in the future; for another day, add its date, as in '2026-12-21 14:05'",
-            format(time_ms)
-        ));
+/// Fails if a range starts in the future. This is not part of parsing, so that a command line is
+/// valid or invalid regardless of the time of day.
+pub fn ensure_has_begun(since_ms: u64) -> crate::error::Result<()> {
+    if i128::from(since_ms) > Timestamp::now().as_millisecond().into() {
+        return Err(Error::usage(format!("--since {} is in the future", format(since_ms)))
+            .hint("for another day, add its date, as in '2026-12-21 14:05'"));
     }
-    Ok(time_ms)
+    Ok(())
 }
 
 /// Describes a range of times.
@@ -93,8 +93,9 @@ mod tests {
 
     #[test]
     fn range_cannot_start_in_the_future() {
-        assert!(parse_start("2999-01-01 00:00").unwrap_err().contains("is in the future"));
-        assert!(parse_start("1s").is_ok());
+        let error = ensure_has_begun(parse("2999-01-01 00:00").unwrap()).unwrap_err();
+        assert!(error.headline.contains("is in the future"));
+        assert!(ensure_has_begun(parse("1s").unwrap()).is_ok());
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub struct Args {
 pub struct Criteria {
     /// Only writes from this local time on, such as `14:05` (today) or `'2026-12-21 14:05'`, or since
     /// this long ago, such as `2h`.
-    #[arg(long, value_name = "TIME", value_parser = time::parse_start)]
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
     pub since: Option<u64>,
     /// Only writes up to this time [default: now].
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
@@ -77,6 +77,7 @@ pub struct Criteria {
 impl Criteria {
     pub fn filter(&self) -> Result<Filter> {
         let since_ms = self.since.unwrap_or(0);
+        time::ensure_has_begun(since_ms)?;
         if self.until.is_some_and(|until_ms| since_ms > until_ms) {
             return Err(Error::usage("--since is later than --until")
                 .because(format!("they mean {}", time::window(since_ms, self.until))));

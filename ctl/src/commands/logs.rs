@@ -1,6 +1,6 @@
 mod local;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use deploy::protocol::{LogGap, ReadLogs};
 use deploy::remote::fleet::{Fleet, Member};
@@ -26,8 +26,8 @@ pub struct Args {
     lines: Option<usize>,
     /// Show lines since this local time, such as `14:05` or `'2026-12-21 14:05'`, or since this long
     /// ago, such as `15m`. Prints a warning if some of those lines are missing.
-    #[arg(long, value_name = "TIME", value_parser = parse_since)]
-    since: Option<SystemTime>,
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    since: Option<u64>,
     /// Keep printing new lines until Ctrl-C.
     #[arg(short, long)]
     follow: bool,
@@ -47,7 +47,7 @@ impl Args {
             lines: self.line_limit(),
             grep: self.grep.clone(),
             follows: self.follow,
-            since: self.since,
+            since: self.since.map(|ms| UNIX_EPOCH + Duration::from_millis(ms)),
         }
     }
 
@@ -71,10 +71,6 @@ impl Args {
     }
 }
 
-fn parse_since(text: &str) -> Result<SystemTime, String> {
-    Ok(UNIX_EPOCH + Duration::from_millis(time::parse_start(text)?))
-}
-
 /// Maximum number of gaps (ranges of missing lines) that a host reports: one if its log starts
 /// after `--since`, one for the node's output file, and one for its log files.
 const GAPS_MAX: usize = 3;
@@ -91,6 +87,7 @@ struct Line {
 
 /// Prints the log lines of the selected hosts, sorted by time, and warns about missing lines.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
+    time::ensure_has_begun(args.since.unwrap_or(0))?;
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     if let Some(cluster) = local {
         let nodes = cluster::select(context, &inventory)?.into_iter();

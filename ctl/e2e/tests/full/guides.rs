@@ -160,6 +160,10 @@ fn paxosctl_accepts_every_command_of_the_guides() {
     {
         assert!(parse_error(wrong).is_some(), "`paxosctl {wrong}` must be rejected");
     }
+    // A guide's `--since 14:05` must also parse in the morning.
+    for command in ["history", "undo", "logs"] {
+        assert_eq!(parse_error(&format!("{command} --since '2999-01-01 14:05'")), None);
+    }
     for call in calls_of("paxosctl") {
         assert_eq!(parse_error(&call), None, "a guide names `paxosctl {call}`");
     }

@@ -29,7 +29,7 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
     };
     let mut logs = nodes.into_iter().map(open).collect::<Result<Vec<NodeLog>>>()?;
     let grep = &args.grep;
-    let mut selection = Selection { count: args.line_limit(), grep, since: args.since };
+    let mut selection = Selection { count: args.line_limit(), grep, since: args.request().since };
     loop {
         let (mut lines, mut warnings) = (Vec::new(), Vec::new());
         for NodeLog { node, tail, time } in &mut logs {
