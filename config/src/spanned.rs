@@ -1,5 +1,7 @@
 //! Parses TOML into a tree that records the source span of every key and value.
 
+use std::collections::BTreeSet;
+
 use toml::de::{DeTable, DeValue};
 
 use crate::problem::{Problem, Span};
@@ -36,11 +38,33 @@ pub fn parse(text: &str) -> Result<Spanned, Vec<Problem>> {
     if errors.is_empty() {
         return Ok(convert(table.span(), DeValue::Table(table.into_inner())));
     }
+    if is_another_format(text, &errors) {
+        let problem = Problem::error(&crate::NOWHERE, "this is not a TOML file");
+        return Err(vec![problem.hint(
+            "check the path. A redis.conf or an Ansible inventory cannot be used; `paxosctl init` \
+             writes an inventory",
+        )]);
+    }
     let problem = |error: &toml::de::Error| {
         let span = error.span().unwrap_or_default();
         Problem::error(&(span.start..span.end.max(span.start + 1)), error.message())
     };
     Err(errors.iter().map(problem).collect())
+}
+
+/// Returns whether most lines have a syntax error, so that listing the errors would not help.
+fn is_another_format(text: &str, errors: &[toml::de::Error]) -> bool {
+    const INVALID_LINES_MIN: usize = 3;
+    let offsets = BTreeSet::from_iter(errors.iter().filter_map(|it| Some(it.span()?.start)));
+    let (mut count, mut invalid_count, mut start) = (0, 0, 0);
+    for line in text.split_inclusive('\n') {
+        if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
+            count += 1;
+            invalid_count += usize::from(offsets.range(start..start + line.len()).next().is_some());
+        }
+        start += line.len();
+    }
+    invalid_count >= INVALID_LINES_MIN && 2 * invalid_count >= count
 }
 
 fn convert(span: Span, value: DeValue<'_>) -> Spanned {

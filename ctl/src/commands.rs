@@ -158,11 +158,12 @@ impl Verb {
         match self {
             Verb::SetUp(SetUp::User(args)) => args.changes_users(),
             Verb::SetUp(verb) => matches!(verb, SetUp::Up(_) | SetUp::Bootstrap(_)),
-            Verb::Run(verb) => !matches!(verb, Run::Here(_) | Run::Gateway(_) | Run::Exec(_)),
+            Verb::Run(verb) => !matches!(verb, Run::Here(_) | Run::Gateway(_)),
             Verb::Members(_) => true,
-            Verb::Data(verb) => {
-                matches!(verb, Data::Undo(_) | Data::Restore(_) | Data::Recover(_) | Data::Skip(_))
-            }
+            Verb::Data(verb) => !matches!(
+                verb,
+                Data::History(_) | Data::Backup(_) | Data::Export(_) | Data::Debug(_)
+            ),
             Verb::Inspect(_) | Verb::Completions(_) | Verb::Man | Verb::Loopback(_) => false,
         }
     }

@@ -92,6 +92,14 @@ fn parse_with(
         draft.inventory
     };
     let inventory = Section::read("the inventory", &root, &findings, read);
+    let pinned = inventory.as_ref().and_then(|it| it.cluster.release.as_ref());
+    let own: semver::Version = env!("CARGO_PKG_VERSION").parse().expect("cargo checks the version");
+    if let Some(pinned) = pinned.filter(|it| **it > own && findings.has_errors_in(&(0..text.len())))
+    {
+        let message = format!("the inventory is for release {pinned}, but this paxosctl is {own}");
+        let hint = format!("use paxosctl {pinned}, which may accept what this one rejects");
+        findings.add(Problem::error(root.span_of("cluster.release"), message).hint(hint));
+    }
     let (inventory, warnings) = findings.into_result(inventory, origin, text)?;
     Ok(Inventory { origin: origin.to_owned(), text: text.to_owned(), warnings, ..inventory })
 }

@@ -228,7 +228,7 @@ async fn prepare(
     // not wait for a dead host.
     let is_lockout_allowed =
         context.global.allow.contains(&RiskKind::Lockout) && !context.global.dry_run;
-    let mut risks = BTreeSet::new();
+    let mut risks = BTreeSet::from_iter(change.default_user_risk(list));
     if change.removes_password() && !is_lockout_allowed {
         risks.extend(count_connections(state, context).await?.risk_of(&change));
     }

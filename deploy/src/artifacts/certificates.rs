@@ -116,9 +116,37 @@ fn keep_or_issue(
     }
 }
 
-/// Returns the names that any certificate for this host must cover.
+/// Returns the names that any certificate for this host must cover, starting with its `advertise`
+/// address.
 fn required_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
-    std::iter::once(&host.advertise).chain(&tls.names).map(String::as_str).collect()
+    let mut names = Vec::new();
+    for name in std::iter::once(&host.advertise).chain(&tls.names) {
+        add_name(&mut names, name);
+    }
+    names
+}
+
+/// Appends a name unless it is there already. A certificate has no dot at the end of a name.
+fn add_name<'a>(names: &mut Vec<&'a str>, name: &'a str) {
+    if !names.iter().any(|known| is_same_name(known, name)) {
+        names.push(name.trim_end_matches('.'));
+    }
+}
+
+fn is_same_name(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|name| name.trim_end_matches('.'));
+    one.eq_ignore_ascii_case(other) || hosts::is_same_address(one, other)
+}
+
+/// Fails if no certificate can have one of the host's names.
+pub(crate) fn ensure_valid_names(tls: &Tls, host: &Host) -> Result<()> {
+    let names = required_names(tls, host);
+    let Some(name) = names.into_iter().find(|it| ServerName::try_from(*it).is_err()) else {
+        return Ok(());
+    };
+    Err(Error::usage(format!("{name} is not a valid name for a certificate"))
+        .on(&*host.name)
+        .hint("use a DNS name or an IP address as `advertise` and in `tls.names`"))
 }
 
 /// Returns the names for a certificate issued by `paxosctl`. They do not depend on the local ssh
@@ -126,8 +154,8 @@ fn required_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
 fn issued_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
     let (mut names, address) = (required_names(tls, host), host.address.as_str());
     let is_usable = !hosts::is_loopback(address) && ServerName::try_from(address).is_ok();
-    if is_usable && !names.contains(&address) {
-        names.push(address);
+    if is_usable {
+        add_name(&mut names, address);
     }
     names
 }
@@ -179,7 +207,7 @@ pub(crate) fn lost_names(host: &Host, old: &ClientTls, new: &ClientTls) -> Vec<S
     let names =
         |tls: &ClientTls| Chain::parse(&tls.certificate).map(|chain| trust::names_in(&chain));
     match (names(old), names(new)) {
-        (Ok(old), Ok(new)) if old.contains(&host.advertise) => {
+        (Ok(old), Ok(new)) if old.iter().any(|name| is_same_name(name, &host.advertise)) => {
             old.iter().filter(|name| !new.contains(name)).map(|name| sanitize_word(name)).collect()
         }
         _ => Vec::new(),

@@ -45,16 +45,17 @@ fn parse_variable(line: &str) -> Result<(&str, &str), &'static str> {
     if name == "PATH" {
         return Err("remove PATH, and use the executable's full path in `send`");
     }
-    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-    let (value, forbidden) = match (unquote('\''), unquote('"')) {
-        (Some(value), _) => (value, "'\0"),
-        (_, Some(value)) => (value, "\"$`\\\0"),
-        _ => (value, "'\"$`\\ \t;&|<>()~\0"),
+    let quoted = |quote| value.strip_prefix(quote)?.split_once(quote);
+    let ((value, rest), forbidden) = match (quoted('\''), quoted('"')) {
+        (Some(parts), _) => (parts, "\0"),
+        (_, Some(parts)) => (parts, "$`\\\0"),
+        _ => (value.split_at(value.find([' ', '\t']).unwrap_or(value.len())), "'\"$`\\;&|<>()~\0"),
     };
-    match value.contains(|c| forbidden.contains(c)) {
+    let is_comment = rest.starts_with([' ', '\t']) && rest.trim_start().starts_with('#');
+    match value.contains(|c| forbidden.contains(c)) || !(rest.is_empty() || is_comment) {
         true => Err(
-            "quote a value with special characters as NAME='value', with nothing after the closing \
-             quote",
+            "quote a value with spaces or special characters as NAME='value', with only a comment \
+             after the closing quote",
         ),
         false => Ok((name, value)),
     }
@@ -70,10 +71,25 @@ mod tests {
             ("A=s3:http://b/c=+", "s3:http://b/c=+"),
             ("export A='$b c'", "$b c"),
             ("A=\"b'\"", "b'"),
+            ("A=north # near us", "north"),
+            ("A=b#c\t#'", "b#c"),
+            ("A='b # c'  # it's d", "b # c"),
+            ("A= # none", ""),
         ] {
             assert_eq!(parse_variable(line), Ok(("A", value)));
         }
-        for line in ["secret", "=b", "A = b", "A=$b", "A=b # c", "A=\"$b\"", "A='b", "PATH=/bin"] {
+        for line in [
+            "secret",
+            "=b",
+            "A = b",
+            "A=$b",
+            "A=b c",
+            "A=\"$b\"",
+            "A='b",
+            "A='b'#c",
+            "A='b''c'",
+            "PATH=/bin",
+        ] {
             assert!(parse_variable(line).is_err(), "{line}");
         }
     }

@@ -7,9 +7,9 @@
 //! The host may be compromised, so the hints never include text from its audit log.
 
 use api::messages::{Command, Message, Verb, message};
-use monitoring::health::Problem;
+use monitoring::health::{Problem, Severity};
 
-use crate::discovery::facts;
+use crate::discovery::{automatic_ca, facts};
 use crate::error::Result;
 use crate::layout::{self, is_restore_file};
 use crate::remote::audit::{self, Entry};
@@ -57,6 +57,16 @@ pub async fn replacement(member: &Member) -> Result<Option<Problem>> {
     // The arguments are placeholders, so the command is only text.
     let advice = message!("repeat the same {again} to finish it before you do anything else");
     Ok(Some(problem(&format!("a `{command}`"), advice)))
+}
+
+/// Reports an `up --new-ca` that no `up` has completed. The saved file has both CAs until then.
+pub fn ca_replacement(inventory: &hosts::Inventory) -> Option<Problem> {
+    let count = automatic_ca::saved(inventory).matches("BEGIN CERTIFICATE").count();
+    let finish = Verb::Up.with("--allow lockout");
+    (count > 1).then(|| {
+        Problem::new(Severity::Warning, "the replacement of the CA is not finished")
+            .advise(message!("once all clients trust the new CA, ", finish, " installs it"))
+    })
 }
 
 /// Reports an interrupted `up` that has not yet started this host's node.

@@ -39,6 +39,11 @@ impl Addresses {
         }
     }
 
+    /// Returns whether the inventory gives the member another host name or IP address.
+    pub(super) fn is_elsewhere_than(&self, host: &Host) -> bool {
+        Addresses::of(host).with_ports_of(self).client != self.client
+    }
+
     pub fn matches(&self, member: &Member) -> bool {
         let Member { peer, client, http, .. } = member;
         (peer, client, http) == (&self.peer, &self.client, &self.http)

@@ -5,11 +5,14 @@
 //! the nodes reject plaintext ([`super::Operation::RequireTls`]). Only the last stage can lock a
 //! client out.
 
+use std::collections::BTreeMap;
+
 use api::messages::{Command, Message, Verb, message};
 use config::ClientTls;
 use hosts::{Host, Inventory};
 
-use super::{Goal, HostPlan, Plan, Risk, RiskKind, Step};
+use super::addresses::{self, Addresses};
+use super::{Goal, HostPlan, Plan, Risk, RiskKind, Step, newest_configuration};
 use crate::artifacts::certificates::{self, AutomaticCa};
 use crate::discovery::automatic_ca::{self, Found, InUse};
 use crate::discovery::facts::{AllFacts, Facts};
@@ -21,15 +24,18 @@ pub(super) struct Encryption {
     ca: Found,
     /// True if the nodes keep serving plaintext although the inventory does not allow it.
     keeps_plaintext: bool,
+    /// See [`addresses::known_addresses`].
+    known_addresses: BTreeMap<u32, Addresses>,
 }
 
 impl Encryption {
     /// For a plan that changes only some nodes. It never creates the CA, because a gateway uses
     /// TLS for all nodes or for none.
     pub(super) fn for_some_nodes(inventory: &Inventory, facts: &AllFacts) -> Encryption {
+        let known_addresses = addresses::known_addresses(newest_configuration(facts), facts);
         let Some(tls) = inventory.tls.as_ref().filter(|_| inventory.automatic_ca_file().is_some())
         else {
-            return Encryption { ca: Found::Absent, keeps_plaintext: false };
+            return Encryption { ca: Found::Absent, keeps_plaintext: false, known_addresses };
         };
         // Follow the majority, so that one host cannot open the ports of a new node.
         let installed =
@@ -38,6 +44,7 @@ impl Encryption {
         Encryption {
             ca: automatic_ca::find(inventory, facts),
             keeps_plaintext: serves_plaintext && !tls.allow_plain,
+            known_addresses,
         }
     }
 
@@ -77,6 +84,7 @@ impl Encryption {
         facts: &Facts,
     ) -> Result<Option<ClientTls>> {
         let Some(tls) = &inventory.tls else { return Ok(None) };
+        certificates::ensure_valid_names(tls, host)?;
         let installed = facts.settings.tls.as_ref();
         if inventory.automatic_ca_file().is_none() {
             return Ok(Some(certificates::choose(tls, host, installed)?.settings(tls.allow_plain)));
@@ -85,7 +93,9 @@ impl Encryption {
             Found::Agreed(ca) => {
                 let keeps_plaintext =
                     self.keeps_plaintext && facts.settings.serves_plaintext != Some(false);
-                let pair = ca.keep_or_issue(tls, host, installed)?;
+                let known = self.known_addresses.get(&host.id);
+                let is_moving = known.is_some_and(|it| it.is_elsewhere_than(host));
+                let pair = ca.keep_or_issue(tls, host, installed, is_moving)?;
                 Ok(Some(pair.settings(tls.allow_plain || keeps_plaintext)))
             }
             // Without a CA, nothing changes. A new node serves plaintext only if the others do.
@@ -143,13 +153,16 @@ fn no_ca_advice(inventory: &Inventory) -> String {
 }
 
 /// Plans `up --new-ca` for the automatic CA: every host gets a new one. The certificates stay until
-/// the next `up`, so that clients can be given the new CA first.
+/// the next `up`, so that clients can be given the new CA first. Until then, the plan keeps that CA,
+/// because clients may have it already.
 pub(super) fn replace_ca(inventory: &Inventory, facts: &AllFacts) -> Result<Plan> {
-    let previous = match automatic_ca::in_use(inventory, facts) {
-        InUse::Ca(certificates) => certificates,
-        InUse::Plaintext | InUse::Unknown => automatic_ca::saved(inventory),
+    let unfinished = unfinished_replacement(inventory, facts);
+    let ca = match (&unfinished, automatic_ca::in_use(inventory, facts)) {
+        (Some(ca), _) => ca.clone(),
+        (None, InUse::Ca(certificates)) => AutomaticCa::replacing(&certificates)?,
+        (None, _) => AutomaticCa::replacing(&automatic_ca::saved(inventory))?,
     };
-    let ca = Some(AutomaticCa::replacing(&previous)?);
+    let ca = Some(ca);
     let mut plan = Plan::new(inventory, facts, Goal::Reloaded);
     for host in &inventory.hosts {
         let Some(facts) = facts
@@ -158,15 +171,42 @@ pub(super) fn replace_ca(inventory: &Inventory, facts: &AllFacts) -> Result<Plan
         else {
             continue;
         };
-        let steps = vec![Step::WriteCa];
+        let steps = Vec::from_iter((facts.installed.ca != ca).then_some(Step::WriteCa));
         plan.hosts.push(HostPlan { steps, ca: ca.clone(), ..HostPlan::untouched(host, facts) });
     }
-    if plan.is_empty() {
+    if plan.hosts.is_empty() {
         return Err(Error::usage("there is no CA to replace")
             .because("no host has a node")
             .hint("`paxosctl up` creates the cluster and its CA"));
     }
+    plan.notes.extend(unfinished.map(|_| {
+        message!(
+            "the hosts have a new CA already, which this command keeps. Once all clients trust it, ",
+            Verb::Up.with("--allow lockout"),
+            " finishes the replacement"
+        )
+    }));
     Ok(plan)
+}
+
+/// Returns the cluster's CA if some nodes still have a certificate from the one that it replaces.
+fn unfinished_replacement(inventory: &Inventory, facts: &AllFacts) -> Option<AutomaticCa> {
+    let Found::Agreed(ca) = automatic_ca::find(inventory, facts) else { return None };
+    let previous = ca.previous_certificates().concat();
+    let mut installed = facts.values().filter_map(|host| host.settings.tls.as_ref());
+    installed.any(|it| certificates::is_issued_by(&previous, it)).then_some(ca)
+}
+
+/// Returns a risk if `plan` gives a restored cluster another CA than the one that its clients have.
+pub(super) fn lost_ca_risk(inventory: &Inventory, plan: &Plan) -> Option<Risk> {
+    let (ca, saved) = (plan.hosts.first()?.ca.as_ref()?, automatic_ca::saved(inventory));
+    (!saved.is_empty() && !saved.contains(ca.certificate())).then(|| {
+        RiskKind::Lockout.risk(
+            "creates a new CA, and locks out direct clients and standalone gateways until they \
+             have it",
+            "the previous CA survives only on the previous hosts: to keep it, include one of them",
+        )
+    })
 }
 
 /// Returns the risks of applying the planned TLS settings to `host`, assuming that clients expect

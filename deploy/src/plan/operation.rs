@@ -254,11 +254,17 @@ impl<'a> Request<'a> {
         }
         plan.find_risks(inventory, facts, self.named_hosts);
         let further_risks = match group {
-            Group::Nodes => self.data_risks(&plan, facts),
+            Group::Nodes => {
+                [self.data_risks(&plan, facts), super::reboot::gateway_risks(inventory, &plan)]
+                    .concat()
+            }
             Group::Service(host) => service::risks(self, host, &facts[&host.id], &plan.hosts[0]),
         };
         plan.risks.extend(further_risks);
         plan.compare_versions(facts);
+        if let Operation::Restore { is_drill: false, .. } = self.operation {
+            plan.risks.extend(encryption::lost_ca_risk(inventory, &plan));
+        }
         if let Operation::Restore { risks, age_ms, .. } = self.operation
             && super::restore::copies_backup(&plan)
         {

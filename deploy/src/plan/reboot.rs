@@ -5,7 +5,8 @@ use hosts::{Host, Inventory};
 use paxos_host::protocol::{Boot, Machine};
 
 use super::installed::{self, check_installed};
-use super::{Goal, Plan, Request, Step, preconditions};
+use super::service::STOP_APPLICATIONS_HINT;
+use super::{Goal, Plan, Request, Risk, RiskKind, Step, preconditions};
 use crate::discovery::facts::{AllFacts, Facts};
 use crate::discovery::machine::goes_down_with;
 use crate::error::{Error, Kind, Result};
@@ -77,6 +78,19 @@ pub(crate) fn is_rebooted_with_nodes(
             .hint(message!(Verb::Reboot.on(&node.name), " reboots both"))),
         None => Ok(!nodes.is_empty()),
     }
+}
+
+/// Returns a risk for each gateway that goes down with a node's machine.
+pub(super) fn gateway_risks(inventory: &Inventory, plan: &Plan) -> Vec<Risk> {
+    let rebooted = plan.hosts.iter().filter(|it| it.reboots()).filter_map(|it| it.host(inventory));
+    let rebooted = Vec::from_iter(rebooted);
+    let goes_down = |gateway: &&Host| rebooted.iter().any(|it| it.shares_machine_with(gateway));
+    let risk = |gateway: &Host| {
+        let effect =
+            format!("reboots the machine of {}, which closes its connections", gateway.name);
+        RiskKind::Disconnect.risk(effect, STOP_APPLICATIONS_HINT)
+    };
+    inventory.gateways().filter(goes_down).map(risk).collect()
 }
 
 pub(super) fn stays_stopped(host_facts: &Facts) -> bool {

@@ -271,6 +271,9 @@ fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
         .hint("choose an empty directory as data_dir in the inventory"))
 }
 
+pub(super) const STOP_APPLICATIONS_HINT: &str =
+    "to avoid errors in the applications, stop them first";
+
 /// Returns the risks specific to gateways and the monitor. [`Plan::find_risks`] finds the rest.
 pub(super) fn risks(
     request: &Request<'_>,
@@ -279,16 +282,12 @@ pub(super) fn risks(
     host_plan: &HostPlan,
 ) -> Vec<Risk> {
     let mut risks = Vec::new();
-    // Closing connections is a risk only if it is a side effect. In all other operations, the
-    // operator explicitly asked for the stop.
-    let stop_is_side_effect = match request.operation {
-        Operation::Up { .. } | Operation::RollBack => true,
-        Operation::Restart => !request.has_selection,
-        _ => false,
-    };
+    // `stop` and `destroy` ask their own question.
+    let is_meant_to_stop = matches!(request.operation, Operation::Stop { .. } | Operation::Destroy);
     let stops = (host_plan.restarts() && !host_plan.keeps_clients())
+        || host_plan.reboots()
         || host_plan.steps.contains(&Step::Stop);
-    if stop_is_side_effect
+    if !is_meant_to_stop
         && stops
         && role::restart_disconnects(host.role(), facts.service_status.as_ref())
     {
@@ -296,7 +295,7 @@ pub(super) fn risks(
             "to keep the other connections open, first restart the applications that are \
              connected to the oldest draining process"
         } else {
-            "to avoid errors in the applications, stop them first"
+            STOP_APPLICATIONS_HINT
         };
         risks.push(
             RiskKind::Disconnect.risk(

@@ -137,6 +137,7 @@ impl StatusReader {
             from_hosts.push(Problem::new(Severity::Warning, cause).advise(advice));
         }
         from_hosts.extend(unfinished_encryption(inventory, &nodes));
+        from_hosts.extend(unfinished::ca_replacement(inventory));
         for sample in &mut nodes {
             let is_stopped =
                 facts.get(&sample.target.id).is_some_and(|it| it.supervisor.is_stopped);

@@ -10,7 +10,7 @@ use config::ClientTls;
 use hosts::{Host, Tls};
 
 use super::authority::{self, Authority};
-use super::{NOW, Pair, Trust, is_issued_by, issued_names, trust};
+use super::{Pair, Trust, is_issued_by, is_same_name, issued_names, trust};
 use crate::error::Result;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -72,29 +72,35 @@ impl AutomaticCa {
         is_issued_by(&self.certificate, installed)
     }
 
-    /// Returns the host's installed certificate if this CA issued it for all required names, and a
-    /// new one otherwise. A new one keeps the previous names: when a node's address changes, it gets
-    /// its certificate first, while the gateways still use the old address.
+    /// Returns the host's installed certificate if this CA issued it for the right names, and a new
+    /// one otherwise.
+    ///
+    /// A node that `is_moving` to another address keeps its previous names, because it gets its
+    /// certificate while the gateways still use the old address. They come before the `advertise`
+    /// address, which tells them from the names that have left `tls.names`.
     pub(crate) fn keep_or_issue(
         &self,
         tls: &Tls,
         host: &Host,
         installed: Option<&ClientTls>,
+        is_moving: bool,
     ) -> Result<Pair> {
         let installed =
             installed.filter(|it| self.has_issued(it)).and_then(|it| Pair::parse(it).ok());
-        let previous_names = installed.as_ref().map(|it| trust::names_in(&it.chain));
-        let mut names = issued_names(tls, host);
-        let covers_names = |pair: &Pair| self.trust().verify(&pair.chain, &names, *NOW).is_ok();
-        if let Some(pair) = installed.filter(covers_names) {
-            return Ok(pair);
+        let present = installed.as_ref().map(|it| trust::names_in(&it.chain)).unwrap_or_default();
+        let issued = issued_names(tls, host);
+        let mut names = Vec::from_iter(present.iter().map(String::as_str));
+        if !is_moving && let Some(at) = names.iter().position(|it| is_same_name(it, issued[0])) {
+            names.truncate(at);
         }
-        for name in previous_names.iter().flatten() {
-            if !names.contains(&name.as_str()) {
-                names.push(name);
-            }
+        names.retain(|name| !issued.iter().any(|it| is_same_name(it, name)));
+        names.extend(issued);
+        let has_these_names = names.len() == present.len()
+            && names.iter().zip(&present).all(|(one, other)| is_same_name(one, other));
+        match installed {
+            Some(pair) if has_these_names => Ok(pair),
+            _ => self.issue(&names),
         }
-        self.issue(&names)
     }
 
     /// Generates a new key and issues a certificate that is valid only for `names`.

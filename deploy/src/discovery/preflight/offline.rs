@@ -3,7 +3,7 @@
 use api::custom_files::Manifest;
 use hosts::Inventory;
 
-use crate::artifacts::{backup_job, custom_files, release, render};
+use crate::artifacts::{backup_job, certificates, custom_files, release, render};
 use crate::discovery::alerts;
 use crate::error::{Error, Result};
 
@@ -16,6 +16,9 @@ pub fn check(inventory: &Inventory) -> Result<()> {
         alerts::wanted_secrets(&inventory.monitoring.alerts).map(drop),
     ];
     results.extend(inventory.backup.iter().map(|it| backup_job::environment(it).map(drop)));
+    if let Some(tls) = &inventory.tls {
+        results.extend(inventory.hosts.iter().map(|it| certificates::ensure_valid_names(tls, it)));
+    }
     if inventory.cluster.binary.file().is_some() {
         results.push(release::find(&inventory.cluster.binary).map(drop));
     }

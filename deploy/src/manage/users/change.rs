@@ -6,6 +6,7 @@ use api::admin::Request;
 use api::users::{Edit, User, UserList, fingerprint};
 
 use crate::error::{Error, Kind, Result};
+use crate::plan::{Risk, RiskKind};
 
 #[derive(Clone, Debug)]
 pub struct Change {
@@ -50,6 +51,19 @@ impl Change {
     /// always generated and cannot be chosen.
     pub fn removes_password(&self) -> bool {
         matches!(self.edit, Edit::Remove | Edit::DropOldPassword)
+    }
+
+    /// Returns a risk if the change adds the user `default` beside others. Until then, a password
+    /// without a user name logs in as whichever user has it.
+    pub fn default_user_risk(&self, list: &UserList) -> Option<Risk> {
+        let adds_default = self.name == "default" && matches!(self.edit, Edit::Add { .. });
+        (adds_default && !list.users.is_empty()).then(|| Risk {
+            kind: RiskKind::Lockout,
+            effect: "adds the user default, and locks out all clients that send another user's \
+                     password without its name"
+                .to_owned(),
+            remedy: "first make all clients send their user name".to_owned(),
+        })
     }
 
     /// Returns the command line that describes this change in the audit log.

@@ -88,6 +88,12 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
                  /etc/ssh/ssh_host_ed25519_key.pub` on the host"
             ))
         }
+        LoginFailure::Rejected if has_unreadable_key(&output) => {
+            error.because("ssh cannot parse this private key file").hint(
+                "a key must have Unix line endings, a newline at its end, and no byte order mark. \
+                 Save it that way, and check it with `ssh-keygen -y -f FILE`",
+            )
+        }
         LoginFailure::Rejected => error.because("the host did not accept any of your ssh keys").hint(
             "`paxosctl` cannot prompt for a key's passphrase: load the key into ssh-agent with \
              `ssh-add`. To use another account or key, set `ssh.user` and `ssh.identity_file` in \
@@ -102,6 +108,12 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
         }
         LoginFailure::Unreachable | LoginFailure::JumpHost => error.hint(unreachable_hint(destination)),
     }
+}
+
+/// Returns whether ssh has skipped a key file because of its format.
+fn has_unreadable_key(output: &str) -> bool {
+    let mut lines = output.lines().filter(|line| line.starts_with("Load key "));
+    lines.any(|line| line.ends_with("invalid format") || line.contains("error in libcrypto"))
 }
 
 /// Returns the ssh log lines that explain the failure.
@@ -128,6 +140,16 @@ mod tests {
         let output =
             format!("** WARNING: a weak key exchange.\r\n** Upgrade the server.\r\n{cause}");
         assert_eq!(useful_lines(&output), cause);
+    }
+
+    #[test]
+    fn key_that_ssh_cannot_parse_is_not_blamed_on_a_passphrase() {
+        let destination = Destination::for_login("db", &hosts::Ssh::new("/dev/null".into()));
+        for why in ["error in libcrypto", "invalid format"] {
+            let log = format!("Load key \"/k\": {why}\r\ndb: Permission denied (publickey).\r\n");
+            let hint = explain(&destination, &log).advice().to_string();
+            assert!(hint.contains("line endings") && !hint.contains("passphrase"), "{hint}");
+        }
     }
 
     /// These messages are copied from OpenSSH's output.
