@@ -9,8 +9,8 @@ mod inventory;
 mod selection;
 
 pub use connection::{
-    connect, connect_all, connect_selected, connect_to_change, ensure_none_skipped,
-    errors_of_selected, fail_if_skipped, max_parallel, skipped_json,
+    connect, connect_all, connect_and_identify, connect_selected, connect_to_change,
+    fail_if_skipped, max_parallel, skipped_json,
 };
 pub use inventory::{
     is_run_dir, load_inventory, load_inventory_quietly, load_inventory_with, parse_ssh_address,

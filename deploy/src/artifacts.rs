@@ -7,6 +7,7 @@ pub mod certificates;
 pub(crate) mod custom_files;
 pub mod embedded;
 pub mod environment;
+pub mod passwords;
 pub mod portable;
 pub mod release;
 pub mod render;

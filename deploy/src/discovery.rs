@@ -12,6 +12,7 @@ pub mod differences;
 pub mod facts;
 pub(crate) mod harmless;
 pub mod history;
+pub mod ids;
 pub mod machine;
 pub mod preflight;
 pub mod start_failure;

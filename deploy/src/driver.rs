@@ -1,68 +1,72 @@
-//! Takes every command that changes hosts through the same phases: see [`Driver::run`].
+//! Takes every command that changes hosts through its list of [`stages`].
 //!
-//! The nodes share one plan and one lock, and each service has its own. The services change after
-//! the nodes, because their settings depend on the nodes' members and CA. They are planned from a
-//! prediction of these, so that the operator reviews everything before anything changes.
+//! The nodes share one plan and one lock. Each change of the members, the users and each service
+//! have their own. The services change last, because their settings depend on the nodes' members
+//! and CA. They are planned from a prediction of these, so that the operator reviews everything
+//! before anything changes.
 
 mod applied;
 mod encryption;
+pub mod initial_ca;
+mod members;
 mod planning;
 mod review;
 mod rollout;
+mod services;
+pub mod stages;
+mod unreachable;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
+use api::admin::SilenceChange;
+use api::messages::Message;
 use hosts::Inventory;
+use tokio::time::Instant;
 
 pub use self::applied::Applied;
-use self::review::Refusal;
+pub use self::members::renew_id;
+use self::planning::{Survey, Unplanned};
+use self::stages::Stage;
 use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Result};
-use crate::execute::run::Run;
-use crate::plan::{Group, Plan, Request, Risk};
+use crate::execute::locking::Locking;
+use crate::execute::run::{BOOT_TIMEOUT, CATCH_UP_TIMEOUT, HEALTH_TIMEOUT};
+use crate::plan::{Group, Operation, Plan, Request, Risk, Step};
 use crate::progress::Progress;
 use crate::remote::fleet::{Fleet, in_parallel};
 use crate::role::report;
 
-/// Digests of the services' state and plans, by name. A saved plan is valid while they match.
+/// Digests of the plans besides the nodes', by the name of the service or the stage. A saved plan is valid while they match.
 pub type ServicePins = BTreeMap<String, String>;
 
 /// The command that runs a [`Driver`]. It does all prompting and printing.
 #[expect(async_fn_in_trait, reason = "a command runs in one task")]
 pub trait Operator {
-    /// Drafts the nodes' plan. `errors` has one entry for each host that could not be read.
-    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan>;
-    /// Sets the CA in `inventory` to the one that the nodes use.
-    fn use_ca(&self, inventory: &mut Inventory, node_facts: &AllFacts);
-    /// Shows the nodes' plan, or those of services. `failed_count` services could not be planned.
+    /// Shows one plan for the nodes, or those of services. `failed_count` services could not be planned.
     fn show(&self, plans: &[GroupPlan<'_>], failed_count: usize);
     /// Fails unless the operator accepts all these risks.
     fn accept(&self, risks: &BTreeSet<Risk>) -> Result<()>;
-    /// Asks whether to execute the nodes' plan, or those of services.
+    /// Asks whether to execute the plans for the nodes, or those of services.
     fn confirm(&self, plans: &[GroupPlan<'_>]) -> Result<()>;
     fn notify(&self, notice: Notice<'_>);
     fn progress(&self, group: Group<'_>) -> Progress;
     fn is_interrupted(&self) -> bool;
-    /// Whether the operator still wants to wait for another command to finish.
-    fn may_wait(&self) -> bool;
-    /// Waits as long as it may for the operator lock to be free.
-    async fn wait_for_lock(&self, fleet: &Fleet);
-    /// Runs `work` under the operator lock. Also returns the id in the audit log.
-    async fn with_lock<T>(
-        &self,
-        fleet: &Fleet,
-        progress: &Progress,
-        work: impl AsyncFn(&Fleet) -> Result<T>,
-    ) -> Result<(String, T)>;
-    /// Called before each set of plans is executed.
-    async fn before_execution(&self);
-    async fn execute_on_nodes(&self, run: Run<'_>) -> Result<()>;
+    /// Called under the lock, right before the nodes change. Fails if something that the operator
+    /// was told has become untrue, other than the plan.
+    async fn recheck(&self, _nodes: &Fleet) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// What a [`Driver`] tells the operator, besides its plans and their steps.
 pub enum Notice<'a> {
-    Warnings(Vec<api::messages::Message>),
+    Warnings(Vec<Message>),
+    /// The nodes use the CAs with these certificates, which belong in this file.
+    CaInUse(&'a Path, &'a str),
+    Silenced(&'a SilenceChange),
     /// Another command has changed the hosts since they were read.
     Replanning,
     /// The nodes are as the command wants them. The services come next.
@@ -82,6 +86,8 @@ pub enum Notice<'a> {
 #[derive(Clone)]
 pub struct GroupPlan<'a> {
     pub group: Group<'a>,
+    /// For the members and the users, this differs from the command's operation.
+    pub operation: Operation<'a>,
     pub plan: Plan,
     pub facts: AllFacts,
     /// One error for each host that could not be reached or read.
@@ -93,6 +99,16 @@ pub struct GroupPlan<'a> {
 impl GroupPlan<'_> {
     fn is_for_nodes(&self) -> bool {
         matches!(self.group, Group::Nodes)
+    }
+
+    /// Returns what must not change between saving this plan and executing it. Its notes, and
+    /// whether a member has to catch up, change without an operator.
+    fn pin(&self) -> Vec<String> {
+        let mut plan = Plan { notes: Vec::new(), ..self.plan.clone() };
+        for host in &mut plan.hosts {
+            host.steps.retain(|step| *step != Step::CatchUp);
+        }
+        plan.lines()
     }
 
     fn postpone_start(&mut self) {
@@ -108,69 +124,129 @@ pub async fn log_in_to_services(request: &Request<'_>, parallel: usize) {
     in_parallel(planning::reviewed_services(request), parallel, log_in).await;
 }
 
+#[derive(Clone)]
 pub struct Options<'a> {
+    /// The command as the operator would type it, for the audit log.
+    pub command: String,
+    /// The command that resumes an interrupted run, if a hint should name it.
+    pub resume: Option<Message>,
     /// Maximum number of services to work on at a time.
     pub parallel: usize,
+    /// Until when to wait for another command to finish.
+    pub lock_deadline: Option<Instant>,
+    /// Whether to go on without the nodes that cannot be read.
+    pub skips_unreachable: bool,
     /// How long a process has to become healthy after it starts.
     pub health_timeout: Duration,
     /// Maximum time from a reboot until the host has started its process.
     pub boot_timeout: Duration,
+    /// Maximum time for a new member to copy the data.
+    pub catch_up_timeout: Duration,
     /// From the saved plan that the command executes, if any.
     pub saved_service_pins: Option<&'a ServicePins>,
+    /// The alerts to silence for `stop`.
+    pub silence: Option<SilenceChange>,
+}
+
+impl Options<'_> {
+    pub fn new(command: String, parallel: usize) -> Self {
+        Options {
+            command,
+            resume: None,
+            parallel,
+            lock_deadline: None,
+            skips_unreachable: false,
+            health_timeout: HEALTH_TIMEOUT,
+            boot_timeout: BOOT_TIMEOUT,
+            catch_up_timeout: CATCH_UP_TIMEOUT,
+            saved_service_pins: None,
+            silence: None,
+        }
+    }
 }
 
 pub struct Driver<'a, 'o, O> {
     request: Request<'a>,
-    nodes: &'o Fleet,
+    nodes: Fleet,
     operator: &'o O,
     options: Options<'o>,
+    /// What the hosts reported at the start.
+    survey: Survey<'a>,
+    /// `nodes`, and the members that have left the inventory.
+    with_departing: Fleet,
+    /// The nodes' facts, with the members as they will be.
+    predicted: AllFacts,
     /// The inventory with the nodes' members and CA: first as predicted, then as they are.
     for_services: Option<Inventory>,
+    /// The plans that have not been executed yet, in the order of their execution.
+    plans: Vec<GroupPlan<'a>>,
+    unplanned: Vec<Unplanned<'a>>,
+    /// True if the users can be read only after the nodes have started.
+    are_users_pending: bool,
+    has_silenced: bool,
 }
 
 impl<'a, 'o, O: Operator> Driver<'a, 'o, O> {
     /// `nodes` has the connections to the nodes, if [`Request::needs_nodes`].
-    pub fn new(
-        request: Request<'a>,
-        nodes: &'o Fleet,
-        operator: &'o O,
-        options: Options<'o>,
-    ) -> Self {
-        Driver { request, nodes, operator, options, for_services: None }
+    pub fn new(request: Request<'a>, nodes: &Fleet, operator: &'o O, options: Options<'o>) -> Self {
+        Driver {
+            request,
+            nodes: nodes.clone(),
+            operator,
+            options,
+            survey: Survey::default(),
+            with_departing: nodes.clone(),
+            predicted: AllFacts::new(),
+            for_services: None,
+            plans: Vec::new(),
+            unplanned: Vec::new(),
+            are_users_pending: false,
+            has_silenced: false,
+        }
     }
 
     pub async fn run(mut self) -> Result<Applied<'a>> {
         let mut applied = Applied::new(&self.request);
-
-        // Read all hosts, and plan without touching any.
-        let survey = self.survey().await;
-        let nodes = self.plan_nodes(&survey, &mut applied).await?;
-        self.for_services = Some(self.predict_inventory(&survey, nodes.first()));
-        let (services, unplanned) = self.plan_services(survey, &mut applied).await;
-
-        // Review everything. A risk that is not accepted ends the command here.
-        self.operator.show(&nodes, 0);
-        self.operator.show(&services, unplanned.len());
-        self.ensure_matches_saved_plan(&applied)?;
-        if self.request.is_dry_run {
-            return applied.fail_all(unplanned).map(|()| applied);
+        let mut outcome = Ok(());
+        for &stage in stages::of(self.request.operation) {
+            outcome = Box::pin(self.run_stage(stage, &mut applied)).await;
+            if outcome.is_err() || (stage == Stage::Review && self.request.is_dry_run) {
+                break;
+            }
         }
-        let plans = self.review([nodes, services].concat(), Refusal::EndsCommand, &mut applied)?;
-        let (nodes, services) = plans.into_iter().partition(GroupPlan::is_for_nodes);
+        // Even after a failure, some nodes may have started.
+        self.expire_silences(outcome.is_ok(), &applied).await;
+        outcome.map(|()| applied)
+    }
 
-        // Change the nodes. A failure ends the command.
-        self.execute_until_done(nodes, &mut applied).await?;
-        self.operator.notify(Notice::NodesDone);
-
-        // Change the services. A failure cancels only the remaining restarts.
-        if applied.audit_id.is_some() && self.request.operation.sends_members() {
-            self.for_services = Some(self.read_inventory().await);
+    async fn run_stage(&mut self, stage: Stage, applied: &mut Applied<'a>) -> Result<()> {
+        match stage {
+            Stage::FindDepartedServices => self.find_departed_services().await,
+            Stage::CheckCustomFiles => self.check_custom_files().await,
+            Stage::PlanNodes => self.plan_nodes(applied).await,
+            Stage::PlanMembers => self.plan_members(applied).await,
+            Stage::PlanUsers => self.plan_users(applied).await,
+            Stage::PlanServices => self.plan_services(applied).await,
+            Stage::Review => self.review_all(applied),
+            Stage::Silence => self.silence().await,
+            Stage::ChangeUsers => self.change_users(applied).await,
+            Stage::ChangeMembers => self.change_members(applied).await,
+            Stage::ChangeNodes => self.change_nodes(applied).await,
+            Stage::ChangeUsersOfStartedNodes => self.change_users_of_started_nodes(applied).await,
+            Stage::ChangeServices => self.change_services(applied).await,
+            Stage::FinishEncryption => self.finish_encryption(applied).await,
         }
-        let services = self.complete_service_plans(services, unplanned, &mut applied).await?;
-        self.execute_until_done(services, &mut applied).await?;
+    }
 
-        self.finish_encryption(&mut applied).await?;
-        Ok(applied)
+    /// Returns a driver for a part of this command that is an `operation` of its own.
+    fn for_operation(&self, operation: Operation<'a>, nodes: &Fleet) -> Driver<'a, 'o, O> {
+        let request = Request { operation, ..self.request.clone() };
+        Driver::new(request, nodes, self.operator, self.options.clone())
+    }
+
+    /// Removes the plans that match `filter` from those to execute, and returns them.
+    fn take_plans(&mut self, filter: impl Fn(&GroupPlan<'_>) -> bool) -> Vec<GroupPlan<'a>> {
+        self.plans.extract_if(.., |it| filter(it)).collect()
     }
 
     /// Returns the request with the inventory that the services are configured from.
@@ -180,5 +256,19 @@ impl<'a, 'o, O: Operator> Driver<'a, 'o, O> {
             request.desired.inventory = inventory;
         }
         request
+    }
+
+    fn locking<'s>(&'s self, progress: &'s Progress) -> Locking<'s> {
+        Locking {
+            inventory: self.request.desired.inventory,
+            operator: &self.request.operator,
+            command: &self.options.command,
+            deadline: self.options.lock_deadline,
+            progress,
+        }
+    }
+
+    fn warn(&self, text: Message) {
+        self.operator.notify(Notice::Warnings(vec![text]));
     }
 }

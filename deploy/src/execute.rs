@@ -1,28 +1,25 @@
 //! Executes the steps of a plan in order. The executor makes no decisions of its own.
 
+pub mod locking;
 pub mod run;
 pub mod scrub;
 mod steps;
 
 use std::pin::Pin;
-use std::time::Instant;
 
 use api::messages::message;
 use paxos_host::protocol::TestReboot;
 
 use self::run::Run;
 use self::steps::{
-    await_removal, await_snapshots, backups, catch_up, change, data, install, members_toml, reboot,
-    restart, service, skip, start_stop,
+    await_removal, await_snapshots, backups, catch_up, change, command, data, install,
+    members_toml, reboot, restart, service, skip, start_stop, users,
 };
 use crate::discovery::facts::Facts;
 use crate::discovery::{alerts, preflight};
 use crate::error::{Error, Kind, Result};
 use crate::plan::{Activation, HostPlan, ScheduledStep, Step};
-use crate::progress::Progress;
-use crate::remote::audit;
-use crate::remote::fleet::{Fleet, Member};
-use crate::remote::lock::{self, Holder};
+use crate::remote::fleet::Member;
 
 /// Fails if the plan starts a service that cannot work: its ports are taken or its alert
 /// configuration is invalid. Also fails if its host may not be rebooted as planned.
@@ -46,37 +43,6 @@ pub async fn ensure_can_start(
         alerts::check_custom_config(inventory, member).await?;
     }
     Ok(())
-}
-
-/// Runs `work` while holding the operator lock. Appends an entry to the audit log of every
-/// connected host before and after `work`. Returns the id that both entries share, and the result
-/// of `work`.
-pub async fn under_lock<T>(
-    inventory: &hosts::Inventory,
-    fleet: &Fleet,
-    command: &str,
-    progress: &Progress,
-    work: impl AsyncFnOnce(&Fleet) -> Result<T>,
-) -> Result<(String, T)> {
-    let began = Instant::now();
-    let mut entry = audit::Entry::begin(inventory, command)?;
-    let holder = Holder {
-        token: entry.id.clone(),
-        who: entry.who.clone(),
-        what: command.to_owned(),
-        since: entry.time.clone(),
-    };
-    let lockable_host_count = if fleet.service().is_some() { 1 } else { inventory.hosts.len() };
-    let renewal = lock::take(fleet, lockable_host_count, &holder, progress).await?;
-    audit::append(fleet, &entry).await;
-    let outcome = work(fleet).await;
-    entry.end(&outcome, began.elapsed());
-    for host in audit::append(fleet, &entry).await {
-        progress.notice(&host, "could not write to this host's audit log");
-    }
-    drop(renewal);
-    lock::release(fleet).await;
-    outcome.map(|value| (entry.id, value))
 }
 
 impl Run<'_> {
@@ -198,6 +164,17 @@ impl Run<'_> {
                     await_snapshots::run(run, member, *store_version).await
                 }))
             }
+            Step::RunCommand { line, seconds } => {
+                Box::pin(self.on_each(hosts, async |run, member, _| {
+                    command::run(run, member, line, *seconds).await
+                }))
+            }
+            Step::DeclareUsers { users, .. } => Box::pin(
+                self.on_each(hosts, async |_, member, _| users::declare(member, users).await),
+            ),
+            Step::ChangeUser { name, edits, .. } => Box::pin(
+                self.one_by_one(hosts, async |run, _| users::change(run, name, edits).await),
+            ),
             Step::CopyInventory => Box::pin(self.on_each(hosts, install::copy_inventory)),
             Step::TryBackup => Box::pin(self.on_each(&hosts[..1], backups::send_test_backup)),
             Step::SetUpBackups { .. } | Step::StopBackups => {

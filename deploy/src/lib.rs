@@ -23,6 +23,10 @@ pub mod plan;
 pub mod progress;
 pub mod remote;
 pub mod role;
+#[cfg(debug_assertions)]
+mod rule;
 
 pub use error::{Error, Kind, LoginFailure, Result};
 pub use paxos_host::{digest, layout, poll, protocol, tail};
+#[cfg(debug_assertions)]
+pub use rule::{Rule, break_rules, broken_rules};

@@ -5,7 +5,7 @@
 //!   started before, and a blank data directory means a lost disk. A voter that lost its disk must
 //!   never vote again under its old id, because it has forgotten its promises.
 //! - *Data that belongs to other clusters is never modified.*
-//! - *`up` does not change the membership*, only member addresses.
+//! - *A plan changes at most one member.* `up` has one plan for each, besides the nodes' plan.
 
 pub mod addresses;
 mod backups;
@@ -37,6 +37,7 @@ mod skip;
 mod step;
 mod store_version;
 mod up;
+pub mod users;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,11 +56,13 @@ use crate::layout;
 use crate::remote::diagnosis;
 use addresses::Addresses;
 
+pub(crate) use drift::membership_notes;
 pub use drift::{difference, replacement_hint, warnings};
 pub use installed::{restart, roll_back, start};
+pub(crate) use membership::has_started;
 pub use membership::{Membership, membership_of, newest_configuration};
 pub(crate) use operation::ensure_unchanged;
-pub use operation::{Group, MemberChange, Operation, Request, Stage};
+pub use operation::{Group, MemberChange, Operation, Patch, Request, Stage};
 pub use operators::{NamedChanges, Transition, UndoneChange};
 pub(crate) use reboot::is_rebooted_with_nodes;
 pub use reboot::reboot;
@@ -133,6 +136,8 @@ pub enum Goal {
     /// The upgrade is finished: the cluster uses only the newest store version that its release
     /// supports.
     Finished,
+    /// The users match the inventory.
+    Users,
     Stopped,
     /// Like `Stopped`, but for explicitly selected nodes. Other commands prompt before starting
     /// these nodes.
@@ -337,6 +342,9 @@ impl Plan {
         let is_expected = |host: &HostPlan, step: &Step| {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
             shown_host.is_some_and(|it| it.steps.contains(step))
+                // These depend on the changes of the members that come before this one.
+                || self.change.is_some()
+                    && matches!(step, Step::Record | Step::CopyInventory | Step::CatchUp)
                 || host.will_auto_start && *step == Step::Start && host.activation().is_none()
         };
         self.hosts.iter().any(|host| host.steps.iter().any(|step| !is_expected(host, step)))
@@ -409,9 +417,13 @@ impl Plan {
     }
 
     /// Returns whether the hosts differ from the inventory: the plan has steps, or notes about
-    /// differences that `up` does not reconcile, such as a different membership.
+    /// differences that `up` does not reconcile, such as a host that was removed.
     pub fn differs(&self) -> bool {
         !self.is_empty() || !self.notes.is_empty() || self.unfinished_store_version.is_some()
+    }
+
+    pub fn starts_nodes(&self) -> bool {
+        self.hosts.iter().any(|host| host.steps.contains(&Step::Start))
     }
 
     pub fn restarts(&self) -> usize {

@@ -7,5 +7,6 @@ pub mod diagnosis;
 pub mod fleet;
 pub mod lock;
 pub mod route;
+pub mod simulated;
 pub mod ssh;
 pub mod tunnel;

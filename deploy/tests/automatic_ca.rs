@@ -67,6 +67,8 @@ impl Site {
             is_recorded: false,
             is_dry_run: false,
             nodes_release: None,
+            member_addresses: Vec::new(),
+            patch: None,
         };
         let draft = request.draft(Group::Nodes, &self.world.facts).unwrap();
         request.review(Group::Nodes, draft, &self.world.facts).unwrap()

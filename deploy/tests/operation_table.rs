@@ -142,7 +142,8 @@ impl Case {
                 stop(self.facts());
                 self.facts().data_dir.volume = Volume::NotMounted { mount_point: "/var".into() };
             }
-            RiskKind::UnmountedVolume => {}
+            // The simulator covers the removal of members, which needs several plans.
+            RiskKind::UnmountedVolume | RiskKind::RemoveMember => {}
             RiskKind::Lockout => _ = self.install_settings(|_, host| host.client_port = 7000),
             RiskKind::LessSecurity => {
                 self.host.listen = [0, 0, 0, 0].into();
@@ -218,6 +219,8 @@ impl Case {
             is_recorded: false,
             is_dry_run: false,
             nodes_release: None,
+            member_addresses: Vec::new(),
+            patch: None,
         };
         let stage = if self.host.is_node() { Stage::Nodes } else { Stage::Services };
         let group: Group<'_> = request.groups(stage).pop()?;
@@ -310,7 +313,7 @@ fn each_operation_asks_about_each_risk_of_each_role() {
         format!("{first:25}{}", cells.map(|cell| format!("{cell:9}")).concat().trim_end())
     };
     let mut table = vec![line("risk and role".to_owned(), operations.map(|(name, _)| name))];
-    for &(word, kind) in RiskKind::WORDS {
+    for &(word, kind) in RiskKind::WORDS.iter().filter(|it| it.1 != RiskKind::RemoveMember) {
         for &(_, role) in Role::WORDS {
             let mut case = Case::new(role);
             case.provoke(kind);

@@ -90,13 +90,17 @@ fn parse_no_proxy(text: &str) -> Parsed<String> {
     Err("write a host, a domain or a network, such as example.com or 10.0.0.0/8".to_owned())
 }
 
-/// Parses an environment variable reference of the form `$NAME`.
 fn parse_variable(text: &str) -> Parsed<Setting> {
+    variable_name(text).map(Setting::Variable)
+}
+
+/// Parses an environment variable reference of the form `$NAME`.
+pub(crate) fn variable_name(text: &str) -> Parsed<String> {
     let is_name = |name: &&str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
     let name = text.strip_prefix('$').filter(is_name).ok_or(USE_A_VARIABLE)?;
-    Ok(Setting::Variable(name.to_owned()))
+    Ok(name.to_owned())
 }
 
 /// Parses a URL or `$NAME`. A URL with credentials or a query string is rejected, because it

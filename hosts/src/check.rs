@@ -69,6 +69,17 @@ pub(crate) fn check(draft: &Draft<'_>, keys: SshKeys, findings: &Findings) {
         check_identity_files(&hosts, findings);
     }
     check_config(draft, findings);
+    check_ids_for_election(draft, nodes, findings);
+}
+
+/// With the preset `highest-id`, the ids determine the leader, so the operator must choose them.
+fn check_ids_for_election(draft: &Draft<'_>, nodes: &[HostWithSpans<'_>], findings: &Findings) {
+    if draft.inventory.cluster.config == ConfigChoice::Preset("highest-id".to_owned())
+        && let Some(entry) = nodes.iter().find(|entry| entry.host.declared_id.is_none())
+    {
+        let message = format!("the preset highest-id needs an id for {}", entry.host.name);
+        findings.add(Problem::error(entry.span("name"), message).hint("give each host an `id`"));
+    }
 }
 
 fn hosts_with_spans<'a>(draft: &'a Draft<'a>) -> Vec<HostWithSpans<'a>> {

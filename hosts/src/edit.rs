@@ -60,12 +60,6 @@ fn remove_inline_table(text: &str, tree: &Spanned, table: &Span) -> String {
     format!("{}{REMOVED}{comment}{rest}", &text[..line_start])
 }
 
-pub fn set_id(text: &str, name: &str, id: u32) -> Result<String, EditError> {
-    let tree = read(text)?;
-    let span = &find(&tree, name)?.get("id").ok_or(EditError::Unreadable)?.span;
-    Ok(format!("{}{id}{}", &text[..span.start], &text[span.end..]))
-}
-
 /// Returns whether any part of `value` is on `line`. A table's parts need not be contiguous: other
 /// tables may appear between `[[host]]` and `[host.labels]`, for example.
 fn has_text_in(value: &Spanned, line: &Span) -> bool {
@@ -113,8 +107,8 @@ mod tests {
     fn inline_table_is_removed_in_any_layout() {
         let readme = "host = [\n  { name = 'a', id = 1 },\n  { name = 'b', id = 2 },\n]\n";
         assert_eq!(
-            remove_host(&set_id(readme, "b", 7).unwrap(), "a").unwrap(),
-            "host = [\n# Removed from the cluster:\n# { name = 'a', id = 1 }\n  { name = 'b', id = 7 },\n]\n"
+            remove_host(readme, "a").unwrap(),
+            "host = [\n# Removed from the cluster:\n# { name = 'a', id = 1 }\n  { name = 'b', id = 2 },\n]\n"
         );
         for text in [
             "host = [{ name = 'a' }, { name = 'b' }]",

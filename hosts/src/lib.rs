@@ -19,6 +19,7 @@ mod read;
 mod select;
 mod ssh_address;
 mod tls;
+mod user;
 mod validate;
 
 pub use backup::Backup;
@@ -34,6 +35,7 @@ pub use model::{
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;
 pub use tls::{Certificates, Tls};
+pub use user::User;
 pub use validate::{cluster_name, host_dir};
 
 /// Reads the inventory at `path`. The path `-` means standard input.

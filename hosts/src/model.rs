@@ -9,6 +9,7 @@ use config::{ClientSecurity, PeerSecurity, Problems, Role as MemberRole, Securit
 
 use crate::backup::Backup;
 use crate::tls::{Certificates, Tls};
+use crate::user::User;
 
 /// A cluster's machines and their settings. Host names and ids are unique, and no two nodes share
 /// an address and port. There are 1 to 9 voters. Hosts are in file order.
@@ -28,6 +29,9 @@ pub struct Inventory {
     /// `None` if the client ports do not use TLS: with `tls = false`, and by default if no other
     /// machine can reach them.
     pub tls: Option<Tls>,
+    pub users: Vec<User>,
+    /// A file on the operator's machine that defines the users' passwords.
+    pub passwords_file: Option<PathBuf>,
     pub monitoring: Monitoring,
     /// `None` if scheduled backups are not configured.
     pub backup: Option<Backup>,
@@ -75,9 +79,11 @@ impl Binary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
     pub name: String,
-    /// The node id in the Paxos protocol. A removed node's id is never reused. See also
-    /// [`Host::NO_ID`].
+    /// The node id in the Paxos protocol. A removed node's id is never reused. The cluster has the
+    /// last word on it, so after parsing it is only unique. See also [`Host::NO_ID`].
     pub id: u32,
+    /// The `id` in the inventory, if it has one.
+    pub declared_id: Option<u32>,
     /// The address that ssh connects to.
     pub address: String,
     /// The address that peers and clients connect to.
@@ -293,6 +299,7 @@ impl Inventory {
             files.push(path);
         }
         files.extend(&self.monitoring.alerts.environment);
+        files.extend(&self.passwords_file);
         for monitor in self.services.iter().filter_map(Host::monitor) {
             files.extend(monitor.custom_files.iter().map(|(_, path)| path));
         }

@@ -17,7 +17,7 @@ use crate::model::{
     Monitoring, RoleSettings, Ssh, Supervisor, default_listen_address, resolve_local_path,
 };
 use crate::tls::Tls;
-use crate::{alerts, backup, tls, validate};
+use crate::{alerts, backup, tls, user, validate};
 
 /// An inventory that has been parsed but not yet validated, with the positions of its values.
 pub(crate) struct Draft<'a> {
@@ -85,6 +85,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     let is_incomplete = hosts.iter().any(Option::is_none);
     let (hosts, mut tables): (_, Vec<_>) = hosts.into_iter().flatten().unzip();
     inventory.hosts = hosts;
+    number_hosts(&mut inventory.hosts);
     if !has_tls_key && inventory.is_loopback_only() {
         inventory.tls = None;
     }
@@ -101,6 +102,15 @@ pub(crate) fn read<'a>(root: &Section<'a>, directory: &Path) -> Draft<'a> {
     Draft { inventory, root: root.content, tables, is_incomplete }
 }
 
+/// Gives each host without an `id` the lowest one that is free.
+fn number_hosts(hosts: &mut [Host]) {
+    let declared = Vec::from_iter(hosts.iter().filter_map(|host| host.declared_id));
+    let mut free = (1..).filter(|id| !declared.contains(id));
+    for host in hosts {
+        host.id = host.declared_id.or_else(|| free.next()).expect("the range has no end");
+    }
+}
+
 /// Returns an inventory without hosts.
 fn default_inventory(directory: &Path) -> Inventory {
     Inventory {
@@ -112,6 +122,8 @@ fn default_inventory(directory: &Path) -> Inventory {
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
         tls: None,
+        users: Vec::new(),
+        passwords_file: None,
         monitoring: Monitoring {
             scrape_interval: Duration::from_secs(5),
             alerts: Alerts::default(),
@@ -129,15 +141,18 @@ fn read_guard(table: &Section<'_>, guard: &mut Guard) {
     set(&mut guard.max_lag_slots, table.integer("max_lag_slots", 0..=i64::MAX.into()));
 }
 
-/// Reads `[security]`, or sets its defaults. Returns whether the table has a `tls` key.
+/// Reads `[security]` and the users, or sets their defaults. Returns whether there is a `tls` key.
 fn read_security(root: &Section<'_>, inventory: &mut Inventory, directory: &Path) -> bool {
     let automatic = Tls::automatic(directory.join(format!("{}.ca.pem", inventory.cluster.name)));
     inventory.tls = Some(automatic.clone());
     let has_tls_key = root.table("security", |table| {
         inventory.security = config::Security::read(table);
         inventory.tls = tls::read(table, automatic, |text| resolve_local_path(text, directory));
+        inventory.passwords_file =
+            table.parsed("environment", |text| Ok(resolve_local_path(text, directory)));
         table.get("tls").is_some()
     });
+    inventory.users = user::read(root, inventory.passwords_file.is_some());
     has_tls_key.unwrap_or(false)
 }
 
@@ -205,6 +220,7 @@ fn default_host(directory: &Path) -> Host {
     Host {
         name: String::new(),
         id: Host::NO_ID,
+        declared_id: None,
         address: String::new(),
         advertise: String::new(),
         listen: Ipv4Addr::UNSPECIFIED.into(),
@@ -292,11 +308,11 @@ fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, directory: &Path) {
     set(&mut ssh.connect_timeout, table.parsed("connect_timeout", duration));
 }
 
-/// Reads a `[[host]]` table. Returns `None` if its name, id or address is missing or invalid.
+/// Reads a `[[host]]` table. Returns `None` if its name or address is missing or invalid.
 fn read_host(table: &Section<'_>, defaults: &Host, directory: &Path) -> Option<Host> {
-    table.require(&["name", "id", "address"]);
+    table.require(&["name", "address"]);
     let name = table.parsed("name", validate::host_name);
-    let id = table.integer("id", 1..=u32::MAX.into());
+    let declared_id = table.integer("id", 1..=u32::MAX.into());
     let address = table.parsed("address", validate::address);
     let advertise = table.parsed("advertise", validate::address);
     let listen = table.parsed("listen", |text| {
@@ -308,10 +324,10 @@ fn read_host(table: &Section<'_>, defaults: &Host, directory: &Path) -> Option<H
     host.labels = read_labels(table);
     read_node_settings(table, &mut host);
     table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, directory));
-    let (name, id, address) = (name?, id?, address?);
+    let (name, address) = (name?, address?);
     let advertise = advertise.unwrap_or_else(|| address.clone());
     let listen = listen.unwrap_or_else(|| default_listen_address(&advertise));
-    Some(Host { name, id, address, advertise, listen, ..host })
+    Some(Host { name, declared_id, address, advertise, listen, ..host })
 }
 
 /// Reads the keys that gateways and the monitor have in common. The name stays empty if it is missing.

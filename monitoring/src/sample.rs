@@ -14,6 +14,11 @@ pub struct Target {
     pub http: String,
 }
 
+impl Target {
+    /// With this id, any node's status is accepted, and the caller must use [`Reading::of`].
+    pub const UNKNOWN_ID: u32 = 0;
+}
+
 /// How a node's status was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -103,18 +108,24 @@ impl Reading {
     /// Parses a `/status` response. Returns an error if it is not the status of `target`.
     pub(crate) fn from_json(target: &Target, json: &str, via: Via) -> Result<Reading, Failure> {
         let unexpected = |what| Failure::Unexpected(format!("{}: {what}", target.http));
-        let mut status: NodeStatus = serde_json::from_str(json).map_err(|error| {
+        let status: NodeStatus = serde_json::from_str(json).map_err(|error| {
             unexpected(format!("/status did not return a node status: {error}"))
         })?;
-        if status.id != target.id {
-            let (name, id) = (&status.name, status.id);
+        let reading = Reading { status, via };
+        if target.id == Target::UNKNOWN_ID { Ok(reading) } else { reading.of(target) }
+    }
+
+    /// Returns an error if this is not the status of `target`.
+    pub fn of(mut self, target: &Target) -> Result<Reading, Failure> {
+        let NodeStatus { name, id, .. } = &self.status;
+        if *id != target.id {
             let what = format!("responds as {name} (id {id}), not as id {}", target.id);
-            return Err(unexpected(what));
+            return Err(Failure::Unexpected(format!("{}: {what}", target.http)));
         }
         // Use the name from the inventory, not the reported one. Hints put this name into suggested
         // commands, and a compromised node could report another node's name.
-        status.name.clone_from(&target.node);
-        Ok(Reading { status, via })
+        self.status.name.clone_from(&target.node);
+        Ok(self)
     }
 }
 

@@ -19,6 +19,19 @@ pub fn add_one() -> Message {
     message!(Verb::UserAdd.with("app"), " adds one and prints its password")
 }
 
+/// Normalizes ACL rules to the form in which a node lists them. The nodes validate their meaning.
+pub fn normalize_rules(text: &str) -> Result<String, &'static str> {
+    // Backquotes are stripped from host responses, so a rule that contains one would never match
+    // the user list that is read back to confirm the change.
+    if text.contains('`') {
+        return Err("a rule cannot contain a backquote; in a pattern, use ? instead");
+    }
+    match Vec::from_iter(text.split_whitespace()).as_slice() {
+        [] => Err("specify at least one rule; -@all allows nothing"),
+        rules => Ok(rules.join(" ")),
+    }
+}
+
 /// One node's complete response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeUsers {

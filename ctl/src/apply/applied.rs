@@ -51,7 +51,8 @@ impl Applied<'_> {
         extra_json: Value,
     ) -> bool {
         let command = command.into();
-        if self.audit_id.is_none() && !self.plan.is_empty() && !context.is_json() {
+        let has_steps = self.stage_plans.iter().chain([&self.plan]).any(|plan| !plan.is_empty());
+        if self.audit_id.is_none() && has_steps && !context.is_json() {
             context.ui.say("dry run: nothing was changed");
         }
         let mut left_out = Vec::from_iter(self.postponed.values().flatten().cloned());
@@ -97,6 +98,10 @@ impl Applied<'_> {
             json["steps"] = json!(self.plan.schedule());
             json["plan"] = json!(self.plan);
         }
+        if !self.stage_plans.is_empty() {
+            let describe = |plan: &Plan| json!({ "summary": plan.summary(), "steps": plan.schedule(), "risks": plan.risks });
+            json["stages"] = self.stage_plans.iter().map(describe).collect();
+        }
         if !self.service_plans.is_empty() {
             let describe = |(name, plan): (&String, &Plan)| json!({ "name": name, "steps": plan.schedule(), "risks": plan.risks, "versions": plan.versions });
             json["companions"] = self.service_plans.iter().map(describe).collect();
@@ -107,7 +112,8 @@ impl Applied<'_> {
         if !self.postponed.is_empty() {
             json["postponed"] = self.postponed.values().flatten().cloned().collect();
         }
-        if !self.postponed_upgrades.is_empty() {
+        let differs = !context.global.dry_run && self.ensure_no_difference_remains().is_err();
+        if differs || !self.postponed_upgrades.is_empty() {
             json["result"] = error::kind_name(Kind::Partly).into();
         }
         merge(json, cluster::skipped_json(&self.errors()))

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use deploy::execute::under_lock;
+use deploy::execute::locking::Locking;
 use deploy::progress::Progress;
+use deploy::remote::audit;
 use deploy::remote::fleet::Fleet;
-use deploy::remote::lock::{self, Holder};
 use hosts::Inventory;
+use tokio::time::Instant;
 
-use crate::error::{Kind, Result};
+use crate::error::Result;
 use crate::job::Context;
-
-const LOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The `--lock-wait` option, for commands that can wait for the operator lock.
 #[derive(Debug, clap::Args)]
@@ -23,25 +22,8 @@ pub struct LockWait {
 }
 
 impl LockWait {
-    pub(super) fn may_wait(&self, context: &Context) -> bool {
-        self.lock_wait.is_some_and(|limit| context.started_at.elapsed() < limit)
-            && !context.interrupt.is_requested()
-    }
-
-    /// Waits until no other command holds the operator lock, or until `--lock-wait` expires.
-    /// Returns true if it had to wait.
-    pub(super) async fn wait_until_free(&self, context: &Context, fleet: &Fleet) -> bool {
-        let mut has_waited = false;
-        while self.may_wait(context)
-            && let Some(Holder { who, what, .. }) = lock::active_holder(fleet).await
-        {
-            if !has_waited {
-                context.ui.say(format!("waiting for the operator lock: {who} is running {what:?}"));
-            }
-            has_waited = true;
-            tokio::time::sleep(LOCK_POLL_INTERVAL).await;
-        }
-        has_waited
+    pub(super) fn deadline(&self, context: &Context) -> Option<Instant> {
+        self.lock_wait.map(|limit| Instant::from_std(context.started_at) + limit)
     }
 
     /// Runs `work` under the operator lock. Returns the audit log entry ID and the result of
@@ -55,16 +37,10 @@ impl LockWait {
         progress: &Progress,
         work: impl AsyncFn(&Fleet) -> Result<T>,
     ) -> Result<(String, T)> {
-        loop {
-            self.wait_until_free(context, fleet).await;
-            lock::await_last_requests(fleet, progress).await;
-            let outcome = under_lock(inventory, fleet, command, progress, &work).await;
-            context.end_progress();
-            match outcome {
-                // Another command took the lock first. Go back to waiting.
-                Err(error) if error.kind == Kind::Lock && self.may_wait(context) => {}
-                outcome => return outcome,
-            }
-        }
+        let (operator, deadline) = (&audit::operator(), self.deadline(context));
+        let locking = Locking { inventory, operator, command, deadline, progress };
+        let outcome = locking.run(fleet, work).await;
+        context.end_progress();
+        outcome
     }
 }

@@ -4,8 +4,7 @@
 
 use std::path::Path;
 
-use deploy::discovery::automatic_ca::{self, InUse};
-use deploy::discovery::facts::{self, AllFacts};
+use deploy::discovery::{automatic_ca, facts};
 use deploy::remote::fleet::Fleet;
 use deploy::remote::ssh::quote_path;
 use hosts::{Certificates, Inventory};
@@ -26,28 +25,13 @@ pub async fn read_from_hosts(
         return Vec::new();
     }
     let (facts, errors) = facts::survey(nodes).await;
-    use_from(context, inventory, &facts);
-    errors
-}
-
-/// Like [`read_from_hosts`], with `facts` that have been read already.
-pub fn use_from(context: &Context, inventory: &mut Inventory, facts: &AllFacts) {
-    if inventory.automatic_ca_file().is_none() {
-        return;
-    }
     let saved = automatic_ca::saved(inventory);
-    match automatic_ca::in_use(inventory, facts) {
-        InUse::Ca(certificate) => {
-            if let Some(Certificates::Automatic { ca, from_hosts }) =
-                inventory.tls.as_mut().map(|tls| &mut tls.certificates)
-            {
-                save(context, ca, &saved, &certificate);
-                *from_hosts = Some(certificate);
-            }
-        }
-        InUse::Plaintext => inventory.tls = None,
-        InUse::Unknown => {}
+    if let Some(current) = automatic_ca::adopt(inventory, &facts)
+        && let Some(path) = inventory.automatic_ca_file()
+    {
+        save(context, path, &saved, &current);
     }
+    errors
 }
 
 /// Makes sure that this machine can authenticate the nodes. If the file is missing, reads the CA's
@@ -81,7 +65,7 @@ pub async fn ensure_known(context: &Context, inventory: &mut Inventory) -> Resul
 
 /// Writes the file unless its `saved` certificates are the `current` ones. A failure is only a
 /// warning, because `paxosctl` itself does not need the file.
-fn save(context: &Context, path: &Path, saved: &str, current: &str) {
+pub fn save(context: &Context, path: &Path, saved: &str, current: &str) {
     if context.global.dry_run || saved == current {
         return;
     }

@@ -1,5 +1,6 @@
 //! Connects to hosts over ssh, and reports the hosts that a command had to skip.
 
+use deploy::discovery::ids;
 use deploy::remote::fleet::Fleet;
 use deploy::remote::lock;
 use deploy::remote::ssh::Destination;
@@ -30,15 +31,23 @@ pub async fn connect_all(context: &Context, inventory: &Inventory) -> Fleet {
     connect(context, inventory, &inventory.hosts.iter().collect::<Vec<_>>()).await
 }
 
-/// Connects to all hosts for a command that changes some of them. A host on which `paxosctl` cannot
+/// Connects to all nodes. Also returns the inventory with their real ids.
+pub async fn connect_and_identify(context: &Context, inventory: &Inventory) -> (Inventory, Fleet) {
+    let (mut inventory, mut fleet) = (inventory.clone(), connect_all(context, inventory).await);
+    ids::identify(&mut inventory, &mut fleet).await;
+    (inventory, fleet)
+}
+
+/// Like [`connect_and_identify`], for a command that changes some of the hosts. A host on which `paxosctl` cannot
 /// write the operator lock is treated as unreachable, so that one bad disk does not block all
 /// changes. A dry run skips this check, because it takes no lock and must not write to any host.
-pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Fleet {
-    let mut fleet = connect_all(context, inventory).await;
-    if context.global.dry_run {
-        return fleet;
+pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> (Inventory, Fleet) {
+    let (mut inventory, mut fleet) = (inventory.clone(), connect_all(context, inventory).await);
+    let mut unwritable = Vec::new();
+    if !context.global.dry_run {
+        unwritable = lock::skip_unwritable(&mut fleet).await;
     }
-    let unwritable = lock::skip_unwritable(&mut fleet).await;
+    ids::identify(&mut inventory, &mut fleet).await;
     if context.has_selection() {
         // Callers report errors only for selected hosts, so warn here in case an unwritable host is
         // not selected.
@@ -46,33 +55,7 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
             unwritable.iter().map(|it| it.message().and("; treating this host as unreachable")),
         );
     }
-    fleet
-}
-
-/// Returns only the errors that concern the `selected` hosts.
-pub fn errors_of_selected(
-    selected: &[&Host],
-    errors: impl IntoIterator<Item = Error>,
-) -> Vec<Error> {
-    let is_selected =
-        |error: &Error| selected.iter().any(|host| error.host.as_deref() == Some(&host.name));
-    errors.into_iter().filter(is_selected).collect()
-}
-
-/// Fails if any of `host_errors` concerns a selected host, unless `may_skip` is true. `can_skip`
-/// tells whether the command would run without these hosts.
-pub fn ensure_none_skipped(
-    selected: &[&Host],
-    host_errors: &[Error],
-    may_skip: bool,
-    can_skip: impl FnOnce() -> bool,
-) -> Result<()> {
-    if may_skip {
-        return Ok(());
-    }
-    let hint = "use `--skip-unreachable` to skip this host and continue with the others";
-    Error::merge(errors_of_selected(selected, host_errors.to_vec()))
-        .map_err(|error| if can_skip() { error.and_hint(hint) } else { error })
+    (inventory, fleet)
 }
 
 fn host_names(errors: &[Error]) -> Vec<&str> {

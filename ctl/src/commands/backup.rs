@@ -77,7 +77,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Err(Error::usage(format!("{} is not a directory", file_or_dir.display()))
             .hint("`--keep` needs a backup directory: create it first"));
     }
-    let fleet = cluster::connect_all(context, &inventory).await;
+    let (inventory, fleet) = cluster::connect_and_identify(context, &inventory).await;
     let progress = job::progress(context);
     let replay = match past {
         Some(past) => {

@@ -9,7 +9,6 @@ use deploy::remote::ssh::Destination;
 use hosts::Host;
 use serde_json::json;
 
-use super::up;
 use crate::cluster;
 use crate::cluster::created;
 use crate::error::{Error, Kind, Result};
@@ -72,6 +71,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let message = one_line_message(&error);
         findings.push(Finding::new("this machine", "release", Outcome::Fail, message));
     }
+    if let Err(error) = deploy::artifacts::passwords::read(&inventory) {
+        findings.push(Finding::new(
+            "this machine",
+            "passwords",
+            Outcome::Fail,
+            one_line_message(&error),
+        ));
+    }
     let releases = match deploy::artifacts::release::find(&inventory.cluster.binary) {
         Ok(releases) => releases,
         Err(error) => {
@@ -85,7 +92,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     };
     let architectures: Vec<String> = releases.keys().cloned().collect();
-    let fleet = cluster::connect(context, &inventory, &nodes).await;
+    let mut fleet = cluster::connect(context, &inventory, &nodes).await;
+    let mut inventory = inventory.clone();
+    deploy::discovery::ids::identify(&mut inventory, &mut fleet).await;
     let has_ssh_failure = fleet.unreachable.iter().any(|error| error.kind == Kind::Ssh);
     if !context.global.dry_run {
         findings.extend(deploy::execute::scrub::scrub_all(&fleet).await);
@@ -167,7 +176,7 @@ fn check_up_plan(
         let plan = deploy::plan::up(&desired, facts)?;
         plan.reject_local_builds(facts).map(|()| plan)
     };
-    let error = match up::authority::plan(desired, facts, is_dry_run, draft) {
+    let error = match deploy::driver::initial_ca::plan(desired, facts, is_dry_run, draft) {
         Ok(plan) => {
             let is_recorded = created::is_recorded(context, desired.inventory);
             let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;

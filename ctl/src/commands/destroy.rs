@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use api::messages::Verb;
 use deploy::discovery::departed;
 use deploy::discovery::facts::AllFacts;
-use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
+use deploy::plan::{DesiredState, Operation, Plan};
 use hosts::{Host, Inventory, Role, SshAddress};
 use serde_json::Value;
 
 use super::stop::describe;
-use crate::apply::{self, Change, LockWait, apply};
+use crate::apply::{self, Dialog, LockWait, apply};
 use crate::cluster;
 use crate::cluster::created;
 use crate::error::{Error, Kind, Result};
@@ -88,9 +88,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                  node",
             ));
     }
-    let fleet = apply::connect_nodes(context, &request).await;
+    let (inventory, fleet) = apply::connect_nodes(context, &request).await;
+    let request = request.with_ids_of(&inventory);
+    let options = apply::options(context, &inventory, &args.lock, "destroy");
     let destroy = Destroy { args: &args, inventory: &inventory };
-    let applied = apply(context, &request, &fleet, &args.lock, "destroy", &destroy).await?;
+    let applied = apply(context, &request, &fleet, options, &destroy).await?;
     if applied.report(context, Verb::Destroy, Value::Null) {
         let paxosctl = &context.ui.paxosctl;
         context.ui.say(format!("next: {paxosctl} up   (starts a new, empty cluster)"));
@@ -146,17 +148,7 @@ async fn is_still_in_use(
     Ok(false)
 }
 
-impl Change for Destroy<'_> {
-    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        Error::merge(errors.to_vec()).map_err(|error| {
-            error.and_hint(
-                "data is removed only if all nodes can be stopped: restore access to this host \
-                 first, or remove it from the inventory",
-            )
-        })?;
-        request.draft(Group::Nodes, facts)
-    }
-
+impl Dialog for Destroy<'_> {
     /// `--yes-destroy` also confirms the removal of the gateways and the monitor.
     fn confirms_services(&self) -> bool {
         self.args.yes_destroy.as_ref() == Some(&self.inventory.cluster.name)

@@ -98,7 +98,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (since, until, filter) =
         (args.criteria.since, args.criteria.until, args.criteria.filter()?);
     let inventory = cluster::load_inventory(context)?;
-    let fleet = cluster::connect_all(context, &inventory).await;
+    let (inventory, fleet) = cluster::connect_and_identify(context, &inventory).await;
     let replayer = Replayer::open(&inventory, &fleet, &args.source, context).await?;
     let is_abridged = context.global.output == Format::Table;
     let keys_max = match (args.top, is_abridged) {

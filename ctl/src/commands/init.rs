@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
+use deploy::local_file;
 use deploy::remote::ssh::resolve_alias;
 use hosts::SshAddress;
 
@@ -15,6 +17,8 @@ mod saved;
 const TEMPLATE: &str = include_str!("init.toml");
 
 /// Generate an inventory, the file that lists the hosts.
+///
+/// The inventory has a user `app`, whose password this command saves under ~/.config/paxos.
 ///
 /// Example: paxosctl init 10.0.0.11 10.0.0.12 ops@10.0.0.13:8022 > mine.toml
 #[derive(Debug, Default, clap::Args)]
@@ -57,14 +61,30 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     for warning in inventory.warnings.iter() {
         context.ui.warn(&warning.message);
     }
+    if let Some(path) = inventory.passwords_file.as_ref().filter(|_| !context.global.dry_run) {
+        save_password(path)?;
+        context.ui.say(format!("the password of the user app is in {}", path.display()));
+    }
     context.ui.data(&text);
     if !context.ui.stdout_is_terminal {
         context.ui.hint(
             "next, run `paxosctl -i FILE check --trust`, where FILE is the new inventory. Then run \
-             `up` and `user add app` the same way",
+             `up` the same way",
         );
     }
     Ok(())
+}
+
+/// Generates the password that the template refers to. The file's name is random, so it is new.
+fn save_password(path: &Path) -> Result<()> {
+    let text = format!("APP_PASSWORD={}\n", random_hex(32)?);
+    let write = || {
+        std::fs::create_dir_all(local_file::parent_dir(path))?;
+        let mut file = local_file::create_temp_for(path, 0o600)?;
+        file.write_all(text.as_bytes())?;
+        local_file::persist(file, path)
+    };
+    write().map_err(file_error("write", path))
 }
 
 /// Maps each host argument that is an ssh alias to its real host name.
@@ -128,6 +148,7 @@ fn render(args: &Args, aliases: &Aliases<'_>) -> Result<String> {
     let name = args.name.clone().unwrap_or_else(|| format!("cluster-{random}"));
     Ok(TEMPLATE
         .replace("RELEASE", env!("CARGO_PKG_VERSION"))
+        .replace("PASSWORDS", ".config/paxos/users-RANDOM.env")
         .replace("RANDOM", &random)
         .replace("NAME", &name)
         .replace("# IDENTITY_FILE\n", &identity_file)
@@ -137,8 +158,7 @@ fn render(args: &Args, aliases: &Aliases<'_>) -> Result<String> {
 /// Returns the inventory lines for a node. `nth` is the number of earlier nodes on the same
 /// machine. If it is not zero, the node gets its own ports and directories.
 fn node_toml(id: u32, host: &NewHost<'_>, nth: u32) -> String {
-    let mut text =
-        format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", address_and_ssh_lines(host));
+    let mut text = format!("\n[[host]]\nname = \"n{id}\"\n{}", address_and_ssh_lines(host));
     if nth > 0 {
         let [client, peer, http] = [6_379, 7_380, 7_381].map(|port| port + 10 * nth);
         text += &format!(

@@ -1,9 +1,6 @@
-//! `paxosctl member`. Membership of a running cluster is defined by the replicated log, not by the
-//! inventory. Every change made here is therefore a log entry, and `up` never adds or removes a
-//! member.
+//! `paxosctl member`: one change of the membership or the cluster settings, which is a log entry.
 
 mod lead;
-mod rebuild;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +8,6 @@ use std::time::Duration;
 
 use api::messages::{Command, Verb};
 use deploy::discovery::facts::AllFacts;
-use deploy::execute::run::Run;
 use deploy::plan::cluster_settings::ClusterSettings;
 use deploy::plan::guard::{self, Redundancy};
 use deploy::plan::member::DepartingMember;
@@ -31,7 +27,8 @@ use crate::job::Context;
 
 /// Change the membership, leader or cluster settings of a running cluster.
 ///
-/// `paxosctl status -o wide` shows the current members and settings.
+/// `paxosctl up` makes all changes of the membership that the inventory asks for. These commands
+/// make a single one. `paxosctl status -o wide` shows the current members and settings.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -70,7 +67,7 @@ enum Change {
     },
     /// Replace a member, for example after losing its host.
     ///
-    /// The new host must be in the inventory, with an id that has never been used, and its ssh key
+    /// The new host must be in the inventory, and its ssh key
     /// must be known (`check --trust -n NODE`). It can be the same machine as the old host if the
     /// old data has been moved away. Afterwards, the command comments out the old `[[host]]` entry
     /// in the inventory.
@@ -83,7 +80,7 @@ enum Change {
     },
     /// Rebuild a lost or corrupt disk from the other nodes.
     ///
-    /// The host keeps its name and address. The command assigns it a new id in the inventory, and
+    /// The host keeps its name and address. The command gives it a new id, and
     /// moves the old data to a `replaced-TIME` directory. If the command is interrupted, run it
     /// again.
     Rebuild(NewMember),
@@ -136,8 +133,6 @@ struct MemberCommand<'a> {
     /// The node being added, promoted or removed. For `replace`, this is the new node. Empty if
     /// only settings change.
     node: &'a str,
-    catch_up_timeout: Duration,
-    edit: Option<rebuild::Edit>,
 }
 
 /// Changes the membership or the cluster settings, and reports the resulting redundancy. After a
@@ -162,26 +157,27 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         Change::Remove { .. } | Change::Settings { .. } => BTreeMap::new(),
         _ => deploy::artifacts::release::find(&inventory.cluster.binary)?,
     };
-    let (inventory, edit) = match action {
-        Change::Rebuild(_) => rebuild::with_new_id(context, inventory, node).await?,
-        _ => (inventory, None),
-    };
-    let fleet = cluster::connect_to_change(context, &inventory).await;
+    let (mut inventory, mut fleet) = cluster::connect_to_change(context, &inventory).await;
+    if let Change::Rebuild(_) = action {
+        deploy::driver::renew_id(&mut inventory, &mut fleet, node).await?;
+    }
     // An unreachable host is only a warning, because `remove` and `replace` must work even if the
     // departing member's host is dead.
     let joining = if matches!(action, Change::Remove { .. }) { None } else { Some(node) };
     let skipped = fleet.unreachable.iter().filter(|error| error.host.as_deref() != joining);
     context.ui.warn_all(skipped.map(|error| error.message().and("; skipping this host")));
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
-    let change = MemberCommand { action, command, node, catch_up_timeout, edit };
+    let change = MemberCommand { action, command, node };
     let leaving = match action {
         Change::Remove { name, .. } | Change::Replace { old: name, .. } => Some(name),
         _ => None,
     };
     let hosts = inventory.all_hosts().collect();
     let request = apply::request(context, Operation::Member(member_change), desired, hosts);
-    let applied =
-        apply(context, &request, &fleet, lock, &change.command.to_string(), &change).await;
+    let mut options = apply::options(context, &inventory, lock, &change.command);
+    (options.resume, options.catch_up_timeout) =
+        (Some(change.command.clone().into()), catch_up_timeout);
+    let applied = apply(context, &request, &fleet, options, &change).await;
     let mut applied = applied.map_err(|error| match leaving {
         // A failed login to the new host has nothing to do with the departing one.
         _ if error.login.is_some() && error.host.as_deref() == joining => error,
@@ -200,7 +196,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.is_json()) {
         context.ui.data(change.describe_redundancy(redundancy));
     }
-    let mut is_inventory_changed = change.edit.is_some() && applied.audit_id.is_some();
+    let mut is_inventory_changed = false;
     if let Some(departed) = departed
         && let Some(name) = leaving
         && !context.global.dry_run
@@ -253,8 +249,9 @@ async fn finish_removal(
             )));
     }
     context.ui.say(format!("{name} is no longer a member, and its id {id} will never be reused"));
+    let is_listed = listed_host.is_some_and(|host| host.id == *id);
     let is_inventory_changed =
-        remove_from_inventory(context, &inventory.origin, requested_name, *id);
+        remove_from_inventory(context, &inventory.origin, requested_name, *id, is_listed);
     if let Some(old) = listed_host {
         suggest_cleanup(context, inventory, old);
     }
@@ -288,7 +285,7 @@ impl Change {
     }
 }
 
-impl apply::Change for MemberCommand<'_> {
+impl apply::Dialog for MemberCommand<'_> {
     /// Prompts for confirmation. If a member is leaving, the prompt names it.
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         let cluster = &plan.cluster;
@@ -308,15 +305,6 @@ impl apply::Change for MemberCommand<'_> {
             ),
             _ => format!("Execute this plan for cluster {cluster}?"),
         })
-    }
-
-    async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        run.catch_up_timeout = self.catch_up_timeout;
-        run.resume = self.command.clone().into();
-        if let Some(edit) = &self.edit {
-            edit.save(&run, self.node)?;
-        }
-        run.execute().await
     }
 }
 
@@ -341,7 +329,7 @@ impl MemberCommand<'_> {
 
 /// Says how to delete what a removed member has left on its host, unless a member now uses these
 /// directories.
-fn suggest_cleanup(context: &Context, inventory: &Inventory, old: &Host) {
+pub(super) fn suggest_cleanup(context: &Context, inventory: &Inventory, old: &Host) {
     let others = || inventory.hosts.iter().filter(|host| host.id != old.id);
     if others().any(|host| host.shares_machine_with(old) && host.data_dir == old.data_dir) {
         return;
@@ -356,16 +344,22 @@ fn suggest_cleanup(context: &Context, inventory: &Inventory, old: &Host) {
         command = command.with(format!("--deploy-dir {deploy_dir} --data-dir {data_dir}"));
     }
     context.ui.say(format!(
-        "its host still has the data and the cluster's keys. To delete them: {} {command}",
-        context.ui.paxosctl
+        "the host of {} still has the data and the cluster's keys. To delete them: {} {command}",
+        old.name, context.ui.paxosctl
     ));
 }
 
 /// Removes a departed member's host from the inventory, because `paxosctl` trusts every host listed
 /// there. Returns true if the file was changed, and prints a warning otherwise. `id` comes from an
-/// untrusted node, so the host is removed only if it also matches `name`, which comes from the
+/// untrusted node, so the host is removed only if it `is_listed` under `name`, which comes from the
 /// command line.
-fn remove_from_inventory(context: &Context, origin: &str, name: &str, id: u32) -> bool {
+fn remove_from_inventory(
+    context: &Context,
+    origin: &str,
+    name: &str,
+    id: u32,
+    is_listed: bool,
+) -> bool {
     let path = context.global.inventory.as_path();
     let edit = || -> Result<(), Box<dyn std::error::Error>> {
         if path == Path::new("-") {
@@ -373,7 +367,7 @@ fn remove_from_inventory(context: &Context, origin: &str, name: &str, id: u32) -
         }
         // Reload the file, because the user may have edited it while the command was running.
         let inventory = hosts::load(path)?;
-        if inventory.host(name).is_none_or(|host| host.id != id) {
+        if !is_listed || inventory.host(name).is_none() {
             return Err(format!("it has no host with the name {name} and id {id}").into());
         }
         let text = hosts::edit::remove_host(&inventory.text, name)?;

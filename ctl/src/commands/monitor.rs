@@ -105,8 +105,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Action::Render { .. } => {
             let inventory = cluster::load_inventory(context)?;
             create_dir(&dir)?;
-            write_files(&inventory, &read_node_statuses(&inventory).await, &args, &dir, context)
-                .await?;
+            let with_ssh = true;
+            let reader = StatusReader::new(&inventory, with_ssh).await;
+            let readings = reader.samples().await.into_iter().flat_map(|sample| sample.outcome);
+            let statuses = Vec::from_iter(readings.map(|reading| reading.status));
+            write_files(&reader.inventory(), &statuses, &args, &dir, context).await?;
         }
         Action::TestAlert { within } => test_alert::run(context, *within).await?,
         Action::Page { program: Some(program) } => {
@@ -139,13 +142,6 @@ fn component_settings(inventory: &Inventory, args: &Args) -> ComponentSettings {
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
         scrape_interval: inventory.monitoring.scrape_interval,
     }
-}
-
-/// Returns the status of each node that responds.
-async fn read_node_statuses(inventory: &Inventory) -> Vec<NodeStatus> {
-    let with_ssh = true;
-    let samples = StatusReader::new(inventory, with_ssh).await.samples().await;
-    samples.into_iter().flat_map(|sample| sample.outcome).map(|reading| reading.status).collect()
 }
 
 /// Writes the Prometheus and Grafana configuration, unless `dir` belongs to another cluster with

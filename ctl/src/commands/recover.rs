@@ -81,7 +81,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let series = backup_prefix(&inventory);
     let default_path = PathBuf::from(backup_file::name(&series));
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
-    let fleet = cluster::connect_all(context, &inventory).await;
+    let (inventory, fleet) = cluster::connect_and_identify(context, &inventory).await;
     Error::merge(fleet.unreachable.clone()).map_err(|error| {
         error.and_hint(
             "if the disk of this host is permanently lost, remove the host from the inventory or \

@@ -10,17 +10,16 @@ use api::messages::{Command, Verb};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::discovery::facts::{AllFacts, survey_all};
 use deploy::discovery::preflight::find_wrong_clocks;
-use deploy::execute::run::Run;
 use deploy::manage::lost_members::{
     self, LostMember, PreviousCluster, ensure_backup_source_not_running, ensure_not_running,
 };
-use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Risk, wrong_clock_risk};
+use deploy::plan::{DesiredState, Operation, Plan, Request, Risk, wrong_clock_risk};
 use deploy::remote::fleet::Fleet;
 use deploy::remote::ssh::quote_path;
 use serde_json::json;
 
 use self::users::{Choice, Prepared};
-use crate::apply::{self, Change, LockWait, apply};
+use crate::apply::{self, Dialog, LockWait, apply};
 use crate::cli;
 use crate::cluster;
 use crate::cluster::created;
@@ -103,7 +102,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let input = Input::open(&args.file, Spool::Disk).await?;
     let found = backup_file::check_for_restore(&releases, &input).await?;
     let file = BackupFile::open(&input.path)?;
-    let fleet = cluster::connect_all(context, &inventory).await;
+    let (inventory, fleet) = cluster::connect_and_identify(context, &inventory).await;
     let hint = "if this host is lost, remove it from the inventory or replace it with a new host";
     Error::merge(fleet.unreachable.clone()).map_err(|error| error.and_hint(hint))?;
     let facts = survey_all(&fleet).await?;
@@ -207,9 +206,10 @@ impl Restore<'_> {
         }
         let request = self.request(context, &prepared.file, &prepared.risks, prepared.age_ms);
         let change = PreparedRestore { restore: self, prepared: &prepared };
-        let mut applied =
-            apply(context, &request, fleet, lock, &self.command_line().to_string(), &change)
-                .await?;
+        let mut options = apply::options(context, inventory, lock, self.command_line());
+        (options.resume, options.health_timeout) =
+            (Some(self.command_line().into()), self.start.settle);
+        let mut applied = apply(context, &request, fleet, options, &change).await?;
         applied.tolerate_failures(context);
         monitor::update_scrape_targets(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
@@ -276,12 +276,7 @@ struct PreparedRestore<'a> {
     prepared: &'a Prepared,
 }
 
-impl Change for PreparedRestore<'_> {
-    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        Error::merge(errors.to_vec())?;
-        request.draft(Group::Nodes, facts)
-    }
-
+impl Dialog for PreparedRestore<'_> {
     fn accepted_risks(&self) -> &[Risk] {
         self.restore.accepted_risks
     }
@@ -300,17 +295,11 @@ impl Change for PreparedRestore<'_> {
         Ok(())
     }
 
-    fn health_timeout(&self) -> Duration {
-        self.restore.start.settle
-    }
-
-    async fn execute(&self, mut run: Run<'_>) -> Result<()> {
+    async fn recheck(&self, nodes: &Fleet) -> Result<()> {
         // Check again, because the user may have answered the prompt hours after the first check.
         // Lost hosts may have booted since then, and their nodes may be serving clients again.
-        self.restore.ensure_stopped(run.fleet).await?;
-        self.prepared.ensure_not_outdated(self.restore, run.fleet).await?;
-        run.resume = self.restore.command_line().into();
-        run.execute().await
+        self.restore.ensure_stopped(nodes).await?;
+        self.prepared.ensure_not_outdated(self.restore, nodes).await
     }
 }
 
@@ -320,8 +309,6 @@ mod tests {
     use std::net::TcpListener;
 
     use clap::{Args as _, FromArgMatches};
-    use deploy::plan::{self, Quorum};
-    use deploy::progress::Progress;
 
     use super::*;
 
@@ -353,12 +340,8 @@ mod tests {
             still_running_hint: STILL_RUNNING_HINT,
             accepted_risks: &[],
         };
-        let fleet = Fleet::default();
-        let plan = plan::stop(inventory, &[], &AllFacts::new(), Quorum::MayBeLost, false).unwrap();
-        let progress = Progress::new(|_| ());
-        let run = Run::new(inventory, &plan, &fleet, &progress);
         let change = PreparedRestore { restore: &restore, prepared: &Prepared::default() };
-        let error = change.execute(run).await.unwrap_err();
+        let error = change.recheck(&Fleet::default()).await.unwrap_err();
         assert_eq!(error.host.as_deref(), Some("n2"), "{error}");
     }
 }

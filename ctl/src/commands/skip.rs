@@ -5,7 +5,7 @@ use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Operation, Plan};
 use serde_json::json;
 
-use crate::apply::{self, Change, LockWait, apply};
+use crate::apply::{self, Dialog, LockWait, apply};
 use crate::cli;
 use crate::cluster;
 use crate::error::Result;
@@ -41,7 +41,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "`skip` works on the whole cluster, not on selected nodes",
     )?;
     let inventory = cluster::load_inventory(context)?;
-    let fleet = cluster::connect_to_change(context, &inventory).await;
+    let (inventory, fleet) = cluster::connect_to_change(context, &inventory).await;
     let command = match args.unchecked.as_slice() {
         [] => "skip".to_owned(),
         names => format!("skip --unchecked {}", names.join(",")),
@@ -49,7 +49,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let operation = Operation::Skip { unchecked: &args.unchecked };
     let desired = DesiredState::without_release(&inventory);
     let request = apply::request(context, operation, desired, inventory.all_hosts().collect());
-    let mut applied = apply(context, &request, &fleet, &args.lock, &command, &args).await?;
+    let mut options = apply::options(context, &inventory, &args.lock, command);
+    options.health_timeout = args.settle;
+    let mut applied = apply(context, &request, &fleet, options, &args).await?;
     applied.tolerate_failures(context);
     if applied.report(context, Verb::Skip, json!({})) {
         context.suggest_next(None);
@@ -57,12 +59,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-impl Change for Args {
+impl Dialog for Args {
     fn confirm(&self, context: &Context, _plan: &Plan, _facts: &AllFacts) -> Result<()> {
         context.ui.confirm("Skip this request permanently?")
-    }
-
-    fn health_timeout(&self) -> Duration {
-        self.settle
     }
 }

@@ -8,18 +8,18 @@ use std::time::Duration;
 use api::messages::{Command, Verb};
 use deploy::discovery::differences::Key;
 use deploy::discovery::facts::AllFacts;
-use deploy::execute::run::{BOOT_TIMEOUT, Run};
-use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Step};
+use deploy::driver;
+use deploy::plan::{DesiredState, Operation, Patch, Plan, Request, Step};
 use deploy::protocol::{Machine, TestReboot};
 use deploy::remote::fleet::Member;
 use hosts::{Host, Inventory};
 use serde_json::Value;
 
-use crate::apply::{self, Change, LockWait, apply, restart_question};
+use crate::apply::{self, Dialog, LockWait, apply, restart_question};
 use crate::cli::{self, Global};
 use crate::cluster;
 use crate::cluster::discovery;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::job::Context;
 
 #[derive(Debug, clap::Args)]
@@ -44,8 +44,31 @@ pub struct Restart {
     /// With --reboot, maximum time for a host to come back up and start its node.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = cli::duration, requires = "reboot")]
     boot_within: Duration,
+    /// Run this shell command on each host before it restarts, such as 'apt-get -y upgrade'. It
+    /// runs as root if the login uses sudo, and only while the quorum can spare the host. The first
+    /// failure stops the restarts.
+    #[arg(long, value_name = "COMMAND", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    run: Option<String>,
+    /// With --run, maximum time for the command on each host.
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = cli::duration, requires = "run")]
+    run_within: Duration,
     #[command(flatten)]
     options: Options,
+}
+
+impl Options {
+    pub fn for_driver<'a>(
+        &self,
+        context: &Context,
+        inventory: &Inventory,
+        command: &Command,
+    ) -> driver::Options<'a> {
+        driver::Options {
+            health_timeout: self.settle,
+            skips_unreachable: self.skip_unreachable,
+            ..apply::options(context, inventory, &self.lock, command)
+        }
+    }
 }
 
 /// The commands that this module implements.
@@ -59,20 +82,27 @@ pub enum Action {
 
 struct StartCommand<'a> {
     action: Action,
-    /// The command as the user would type it, including its `-n` and `-l` options.
-    command: Command,
     inventory: &'a Inventory,
-    options: &'a Options,
 }
 
 pub async fn restart(args: Restart, context: &Context) -> Result<()> {
     let reboot = Action::Reboot { boot_timeout: args.boot_within };
-    run(if args.reboot { reboot } else { Action::Restart }, args.options, context).await
+    let patch = args.run.as_deref().map(|line| Patch { line, timeout: args.run_within });
+    run_with(if args.reboot { reboot } else { Action::Restart }, patch, args.options, context).await
+}
+
+pub async fn run(action: Action, options: Options, context: &Context) -> Result<()> {
+    run_with(action, None, options, context).await
 }
 
 /// Starts, restarts, reboots or rolls back the selected hosts. Only `start` also works with a
 /// `paxosctl run` cluster.
-pub async fn run(action: Action, options: Options, context: &Context) -> Result<()> {
+async fn run_with(
+    action: Action,
+    patch: Option<Patch<'_>>,
+    options: Options,
+    context: &Context,
+) -> Result<()> {
     let (inventory, local) = match action {
         Action::Start => discovery::load(context, cluster::load_inventory)?,
         _ => (cluster::load_inventory(context)?, None),
@@ -93,7 +123,8 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
     };
     let request =
         apply::request(context, operation, DesiredState::without_release(&inventory), selected);
-    let fleet = apply::connect_nodes(context, &request).await;
+    let (inventory, fleet) = apply::connect_nodes(context, &request).await;
+    let request = Request { patch, ..request.with_ids_of(&inventory) };
     let mut command = context.with_selection(verb);
     if let Action::Reboot { .. } = action {
         command.verb = Verb::Reboot;
@@ -101,10 +132,14 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
         let tested = fleet.all(|host| request.selected.contains(&host), test_reboot).await;
         tested.map_err(|error| error.and_hint("no host was rebooted"))?;
     }
-    let command_text = command.to_string();
-    let start_command = StartCommand { action, command, inventory: &inventory, options: &options };
-    let applied =
-        apply(context, &request, &fleet, &options.lock, &command_text, &start_command).await?;
+    let mut options = options.for_driver(context, &inventory, &command);
+    // The audit log omits the user's shell command, which may contain a secret.
+    options.resume = patch.is_none().then(|| command.into());
+    if let Action::Reboot { boot_timeout } = action {
+        options.boot_timeout = boot_timeout;
+    }
+    let start_command = StartCommand { action, inventory: &inventory };
+    let applied = apply(context, &request, &fleet, options, &start_command).await?;
     if applied.report(context, verb, Value::Null) {
         start_command.suggest_next_steps(&applied.plan, context);
     }
@@ -121,51 +156,10 @@ fn select_for_reboot<'a>(context: &Context, inventory: &'a Inventory) -> Result<
     }
 }
 
-impl Change for StartCommand<'_> {
-    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        let may_skip = self.options.skip_unreachable;
-        let can_skip = || !facts.is_empty() && request.draft(Group::Nodes, facts).is_ok();
-        cluster::ensure_none_skipped(&request.selected, errors, may_skip, can_skip)?;
-        request.draft(Group::Nodes, facts)
-    }
-
-    fn health_timeout(&self) -> Duration {
-        self.options.settle
-    }
-
-    fn boot_timeout(&self) -> Duration {
-        if let Action::Reboot { boot_timeout } = self.action { boot_timeout } else { BOOT_TIMEOUT }
-    }
-
+impl Dialog for StartCommand<'_> {
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         restart_question(plan).map_or(Ok(()), |question| context.ui.confirm(&question))
     }
-
-    /// Executes the plan. If a rollback fails without being interrupted, the error suggests another
-    /// way to roll back.
-    async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        run.resume = self.command.clone().into();
-        let outcome = run.execute().await;
-        let was_asked_to_stop = run.progress.stop_reason().is_some();
-        outcome.map_err(|error| match self.action {
-            Action::RollBack if !was_asked_to_stop => with_failed_rollback_hint(error),
-            _ => error,
-        })
-    }
-}
-
-/// Adds hints on how to proceed after a failed rollback.
-fn with_failed_rollback_hint(error: Error) -> Error {
-    error
-        .and_hint(
-            "if the previous release replays the log with different results, stop your \
-             applications, and run `paxosctl backup` and `paxosctl stop --all`. Then run `paxosctl \
-             restore --set-aside FILE` using the previous release",
-        )
-        .and_hint(
-            "if the nodes crash every time they start, stop them with `paxosctl stop --all`. \
-             `paxosctl rollback` then starts them with their previous release",
-        )
 }
 
 impl StartCommand<'_> {

@@ -115,7 +115,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     }
     let mut details = Details::default();
     if is_wide {
-        details = read_details(&args, context, &inventory, &reader).await?;
+        details = read_details(&args, context, &reader.inventory(), &reader).await?;
         observed.from_hosts.append(&mut details.problems);
     }
     let status = reader.evaluate(&observed);

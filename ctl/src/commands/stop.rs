@@ -1,17 +1,13 @@
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::admin::SilenceChange;
-use api::format::{duration, summarize_names};
 use api::messages::Verb;
-use deploy::discovery::alerts;
 use deploy::discovery::facts::{self, AllFacts};
-use deploy::plan::{DesiredState, Group, Operation, Plan, Quorum, Request};
-use deploy::remote::audit;
+use deploy::plan::{DesiredState, Operation, Plan, Quorum, Request};
 use hosts::{Host, Inventory};
 use serde_json::Value;
 
-use crate::apply::{self, Applied, Change, LockWait, apply};
+use crate::apply::{self, Dialog, LockWait, apply};
 use crate::cli;
 use crate::cluster;
 use crate::error::{Error, Result};
@@ -45,10 +41,7 @@ pub struct Args {
 }
 
 struct Stop<'a> {
-    args: &'a Args,
     inventory: &'a Inventory,
-    selected: &'a [&'a Host],
-    has_requested_silence: AtomicBool,
 }
 
 /// Stops the selected hosts, or all hosts with `--all`, and prints the command that restarts them.
@@ -78,98 +71,46 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         DesiredState::without_release(&inventory),
         selected,
     );
-    let fleet = apply::connect_nodes(context, &request).await;
-    let stop = Stop {
-        args: &args,
-        inventory: &inventory,
-        selected: &request.selected,
-        has_requested_silence: AtomicBool::new(false),
-    };
+    let (inventory, fleet) = apply::connect_nodes(context, &request).await;
+    let request = request.with_ids_of(&inventory);
     let command = if args.all { Verb::StopAll.into() } else { context.with_selection(Verb::Stop) };
-    let applied = apply(context, &request, &fleet, &args.lock, &command.to_string(), &stop).await;
-    let result = match applied {
-        Ok(applied) => stop.report(applied, context).await,
-        Err(error) => Err(error),
-    };
-    // A host that is still running must not stay silenced.
-    if result.is_err() && stop.has_requested_silence.into_inner() {
-        apply::expire_silences(context, &inventory).await;
+    let mut options = apply::options(context, &inventory, &args.lock, command);
+    options.skips_unreachable = args.skip_unreachable;
+    options.silence = args.silence.and_then(|time| silence(&args, time, &request, context));
+    let applied =
+        apply(context, &request, &fleet, options, &Stop { inventory: &inventory }).await?;
+    if applied.report(context, Verb::Stop, Value::Null) {
+        let undo = context.with_selection(Verb::Start);
+        context.ui.say(format!("undo: {} {undo}", context.ui.paxosctl));
     }
-    result
+    applied.into_result()
 }
 
-impl Stop<'_> {
-    async fn report(&self, applied: Applied<'_>, context: &Context) -> Result<()> {
-        // If the hosts were already stopped, no plan was executed.
-        if applied.is_complete() {
-            self.silence(context).await;
-        }
-        if applied.report(context, Verb::Stop, Value::Null) {
-            let undo = context.with_selection(Verb::Start);
-            context.ui.say(format!("undo: {} {undo}", context.ui.paxosctl));
-        }
-        applied.into_result()
+/// Returns the silence for `--silence`, and warns about the alerts that it does not prevent.
+fn silence(
+    args: &Args,
+    time: Duration,
+    request: &Request<'_>,
+    context: &Context,
+) -> Option<SilenceChange> {
+    if args.accept_quorum_loss && !args.all {
+        context.ui.warn("a lost quorum is not silenced; only `stop --all` does that");
     }
-
-    /// Creates the silence for `--silence`, once. A failure is only a warning.
-    async fn silence(&self, context: &Context) {
-        let (Some(time), Some(monitor)) = (self.args.silence, self.inventory.monitor_host()) else {
-            return;
-        };
-        if context.global.dry_run || self.has_requested_silence.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let seconds = u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1);
-        let operator = audit::operator();
-        let hosts = self.selected.iter().filter(|host| host.monitor().is_none());
-        let names = Vec::from_iter(hosts.map(|host| host.name.clone()));
-        let (subject, change) = match self.args.all {
-            true => ("the whole cluster".to_owned(), SilenceChange::Cluster { seconds, operator }),
-            false => (
-                summarize_names(&names, names.len()),
-                SilenceChange::Hosts { seconds, operator, names },
-            ),
-        };
-        if !subject.is_empty() {
-            match alerts::change_silences(self.inventory, monitor, change).await {
-                Ok(()) => context.ui.say(format!(
-                    "alerts for {subject} are silenced for {}",
-                    duration(u64::from(seconds) * 1_000)
-                )),
-                Err(error) => context.ui.warn(format!(
-                    "this stop may send alerts, because it could not be silenced: {error}"
-                )),
-            }
-        }
-        if self.args.accept_quorum_loss && !self.args.all {
-            context.ui.warn("a lost quorum is not silenced; only `stop --all` does that");
-        }
-        let stops_monitor = self.selected.iter().any(|host| host.monitor().is_some());
-        if stops_monitor && self.inventory.monitoring.alerts.receivers.heartbeat.is_some() {
-            context
-                .ui
-                .warn("the heartbeat stops with the monitor: pause the service that expects it");
-        }
+    let stops_monitor = request.selected.iter().any(|host| host.monitor().is_some());
+    if stops_monitor && request.desired.inventory.monitoring.alerts.receivers.heartbeat.is_some() {
+        context.ui.warn("the heartbeat stops with the monitor: pause the service that expects it");
+    }
+    let seconds = u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1);
+    let operator = request.operator.clone();
+    let hosts = request.selected.iter().filter(|host| host.monitor().is_none());
+    let names = Vec::from_iter(hosts.map(|host| host.name.clone()));
+    match args.all {
+        true => Some(SilenceChange::Cluster { seconds, operator }),
+        false => (!names.is_empty()).then_some(SilenceChange::Hosts { seconds, operator, names }),
     }
 }
 
-impl Change for Stop<'_> {
-    /// Plans the stop. A selected host that could not be read is an error, except with `--skip-unreachable`.
-    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        if !self.args.skip_unreachable {
-            Error::merge(cluster::errors_of_selected(&request.selected, errors.to_vec())).map_err(
-                |error| {
-                    error.and_hint("`--skip-unreachable` stops the other nodes and skips this host")
-                },
-            )?;
-        }
-        request.draft(Group::Nodes, facts)
-    }
-
-    async fn before_execution(&self, context: &Context) {
-        self.silence(context).await;
-    }
-
+impl Dialog for Stop<'_> {
     fn confirm(&self, context: &Context, plan: &Plan, facts: &AllFacts) -> Result<()> {
         let stopped = plan.stopped_hosts(self.inventory);
         let cluster = &self.inventory.cluster.name;

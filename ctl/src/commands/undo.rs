@@ -57,7 +57,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     cluster::ensure_no_selection(context, "all nodes have the same data")?;
     let filter = args.criteria.filter()?;
     let inventory = cluster::load_inventory(context)?;
-    let fleet = unless_stopped(context, cluster::connect_all(context, &inventory)).await?;
+    let (inventory, fleet) =
+        unless_stopped(context, cluster::connect_and_identify(context, &inventory)).await?;
     let source = Source { replaced: None };
     let replayer = Replayer::open(&inventory, &fleet, &source, context);
     let replayer = unless_stopped(context, replayer).await??;

@@ -1,4 +1,4 @@
-pub(super) mod authority;
+mod authority;
 mod finish;
 mod saved;
 
@@ -7,21 +7,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use api::messages::{Command, Verb};
-use deploy::discovery::facts::{self, AllFacts};
-use deploy::driver::ServicePins;
-use deploy::execute::run::Run;
-use deploy::plan::{
-    DesiredState, Group, HostPlan, Operation, Plan, Request, Step, replacement_hint,
-};
-use deploy::remote::fleet::Fleet;
+use deploy::discovery::facts::AllFacts;
+use deploy::driver;
+use deploy::plan::{DesiredState, HostPlan, Operation, Plan, Step};
 use hosts::Inventory;
 use serde_json::{Value, json};
 
-use crate::apply::{self, Change, apply, confirm_restarts};
+use crate::apply::{self, Dialog, apply, confirm_restarts};
 use crate::cluster;
 use crate::cluster::created;
-use crate::commands::{monitor, start, status, user};
-use crate::error::{Error, Kind, Result};
+use crate::commands::{member, monitor, start, status, user};
+use crate::error::{Error, Result};
 use crate::job::Context;
 
 /// Deploy or upgrade the cluster to match the inventory.
@@ -29,7 +25,11 @@ use crate::job::Context;
 /// Only the missing steps are executed, so a second run changes nothing. If running nodes must be
 /// restarted, they restart one at a time, leader last, and the cluster keeps its quorum.
 ///
-/// The plan covers the nodes, the gateways and the monitor. Nothing changes until you have accepted
+/// Hosts that are new in the inventory join the cluster, and members that have left it are removed
+/// (--allow remove-member). Declared users are added, changed and removed. If members or users still
+/// differ afterwards, the exit code is 9.
+///
+/// The plan also covers the gateways and the monitor. Nothing changes until you have accepted
 /// all its risks. Gateways are deployed after the nodes, in growing waves. An old gateway process keeps serving its
 /// clients until they disconnect. If that is not possible, the command asks for confirmation
 /// (--allow disconnect). If some of these hosts fail, or a gateway's upgrade is postponed, the
@@ -53,6 +53,9 @@ use crate::job::Context;
 pub struct Args {
     #[command(flatten)]
     options: start::Options,
+    /// Maximum time for a new member to copy the cluster's data.
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = crate::cli::duration)]
+    catch_up: Duration,
     /// Execute exactly the plan saved by `up --dry-run --out FILE`. Does nothing if the inventory
     /// or a host has changed since then.
     #[arg(long, value_name = "FILE")]
@@ -60,8 +63,7 @@ pub struct Args {
     /// With --dry-run: save the plan to a file, for `up --plan FILE`.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// With --dry-run: exit with code 10 if the cluster differs from the inventory. This includes
-    /// differences that only a `member` command can resolve.
+    /// With --dry-run: exit with code 10 if the cluster differs from the inventory.
     #[arg(long)]
     detailed_exitcode: bool,
     /// Only renew certificates and apply access and backup settings. Each node keeps its release
@@ -85,9 +87,7 @@ pub struct Args {
 const HAS_CHANGES: u8 = 10;
 
 struct Up<'a> {
-    request: &'a Request<'a>,
-    options: &'a start::Options,
-    saved: Option<&'a saved::SavedPlan>,
+    inventory: &'a Inventory,
 }
 
 /// Runs `paxosctl up` in the mode that its options select.
@@ -128,40 +128,51 @@ async fn converge(args: &Args, context: &Context, inventory: &Inventory) -> Resu
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let desired = DesiredState { inventory, releases: &releases, fresh_uuid };
     let request = apply::request(context, operation, desired, selected);
-    let fleet = apply::connect_nodes(context, &request).await;
-    let command = context.with_selection(verb).to_string();
-    let up = Up { request: &request, options: &args.options, saved: saved.as_ref() };
-    let applied = apply(context, &request, &fleet, &args.options.lock, &command, &up).await?;
+    let (inventory, fleet) = &apply::connect_nodes(context, &request).await;
+    let request = request.with_ids_of(inventory);
+    let options = driver::Options {
+        catch_up_timeout: args.catch_up,
+        saved_service_pins: saved.as_ref().map(|saved| &saved.service_pins),
+        ..args.options.for_driver(context, inventory, &context.with_selection(verb))
+    };
+    let applied = apply(context, &request, fleet, options, &Up { inventory }).await?;
+    for host in &applied.removed_hosts {
+        member::suggest_cleanup(context, inventory, host);
+    }
+    let matches =
+        if context.global.dry_run { Ok(()) } else { applied.ensure_no_difference_remains() };
     let differs = applied.has_differences();
     let nodes = request.selected_nodes();
     if !nodes.is_empty() {
-        monitor::update_scrape_targets(inventory, &fleet, context).await;
+        monitor::update_scrape_targets(inventory, fleet, context).await;
     }
     if let Some(path) = &args.out {
         saved::write(&applied, path)?;
     }
     if context.global.dry_run || args.no_summary || context.interrupt.is_requested() {
         applied.report(context, Verb::Up, Value::Null);
-        return applied.into_result().map(|()| differs);
+        return applied.into_result().and(matches).map(|()| differs);
     }
     // The verdict does not affect the exit code, which says whether the plan was applied.
-    let health = status::read_after_change(inventory, &fleet).await;
+    let health = status::read_after_change(inventory, fleet).await;
     let has_changed_nodes = applied.report(context, Verb::Up, json!({ "verdict": health.verdict }));
     if !context.is_json() {
         status::say_summary(context, &health);
     }
     if has_changed_nodes {
+        let undo = undo_command(&applied.plan, context)
+            .filter(|_| applied.stage_plans.iter().all(|it| it.change.is_none()));
+        context.suggest_next(undo);
         say_next_steps(context, &applied.plan, verb, nodes.len() < inventory.hosts.len());
         if applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format)) {
             say_how_to_connect(context, inventory);
         }
     }
-    user::suggest_first_user(context, inventory, &fleet).await;
-    applied.into_result().map(|()| differs)
+    user::suggest_first_user(context, inventory, fleet).await;
+    applied.into_result().and(matches).map(|()| differs)
 }
 
 fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: bool) {
-    context.suggest_next(undo_command(plan, context));
     let paxosctl = &context.ui.paxosctl;
     if has_other_nodes {
         let for_all_nodes = Command::from(verb);
@@ -175,61 +186,16 @@ fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: b
 
 fn say_how_to_connect(context: &Context, inventory: &Inventory) {
     context.ui.hint("`paxosctl monitor page` opens the status page");
-    // If authentication is required, the user's next step is `user add`, which prints this hint
-    // itself.
-    if !inventory.requires_auth() {
+    // Without a user, the next step is `user add`, which prints this hint itself.
+    if !inventory.requires_auth() || !inventory.users.is_empty() {
         context.ui.hint(cluster::auth::gateway_hint(inventory));
     }
 }
 
-impl Up<'_> {
-    /// Recomputes the plan, and returns an error if any steps remain.
-    async fn check_result(&self, fleet: &Fleet) -> Result<()> {
-        let (facts, errors) = facts::survey(fleet).await;
-        let remaining_plan = self.draft(self.request, &facts, &errors)?;
-        if remaining_plan.is_empty() {
-            return Ok(());
-        }
-        let error = Error::new(Kind::Partly, "the hosts do not match the inventory yet")
-            .hint("run the command again to continue");
-        Err(remaining_plan.lines().into_iter().fold(error, Error::because))
-    }
-}
-
-impl Change for Up<'_> {
-    /// Plans the steps for the nodes. `errors` come from the hosts that could not be read.
-    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        let Request { desired, selected, is_dry_run, .. } = request;
-        let draft = |desired: DesiredState<'_>| {
-            Request { desired, ..request.clone() }.draft(Group::Nodes, facts)
-        };
-        let errors = &with_replacement_hints(errors, desired.inventory, facts);
-        let may_skip = self.options.skip_unreachable || *is_dry_run;
-        let can_skip = || authority::plan(desired, facts, true, draft).is_ok();
-        cluster::ensure_none_skipped(selected, errors, may_skip, can_skip)?;
-        authority::plan(desired, facts, *is_dry_run, draft).map_err(|error| {
-            // A dry run skips hosts even though the user did not ask for that. A skipped host is
-            // the likely reason why planning failed, so return that host's error.
-            let skipped = cluster::errors_of_selected(selected, errors.to_vec());
-            match Error::merge(skipped) {
-                Err(host_error) if *is_dry_run => host_error,
-                _ => error,
-            }
-        })
-    }
-
-    fn health_timeout(&self) -> Duration {
-        self.options.settle
-    }
-
-    fn saved_service_pins(&self) -> Option<&ServicePins> {
-        self.saved.map(|saved| &saved.service_pins)
-    }
-
+impl Dialog for Up<'_> {
     fn record_node_changes(&self, context: &Context) {
-        let inventory = self.request.desired.inventory;
-        if inventory.backup.is_some() {
-            created::record(context, inventory);
+        if self.inventory.backup.is_some() {
+            created::record(context, self.inventory);
         }
     }
 
@@ -251,20 +217,6 @@ impl Change for Up<'_> {
         }
         confirm_restarts(&context.ui, plan)
     }
-
-    async fn execute(&self, run: Run<'_>) -> Result<()> {
-        run.execute().await?;
-        self.check_result(run.fleet).await
-    }
-}
-
-/// Suggests `member replace` for each unreachable host whose replacement is in the inventory.
-fn with_replacement_hints(errors: &[Error], inventory: &Inventory, facts: &AllFacts) -> Vec<Error> {
-    let amend = |error: &Error| {
-        let hint = error.host.as_deref().and_then(|name| replacement_hint(inventory, facts, name));
-        hint.into_iter().fold(error.clone(), Error::hint)
-    };
-    errors.iter().map(amend).collect()
 }
 
 /// Returns the command that undoes this run, or `None` if no single command can.

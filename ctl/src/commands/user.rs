@@ -1,3 +1,4 @@
+mod declared;
 mod local;
 
 use std::collections::BTreeSet;
@@ -5,7 +6,7 @@ use std::time::Duration;
 
 use api::format::sanitize_text;
 use api::messages::message;
-use api::users::{ALL_PERMISSIONS, NO_USERS, User};
+use api::users::{ALL_PERMISSIONS, NO_USERS, User, normalize_rules};
 use clap::Subcommand;
 use config::validate::word;
 use deploy::digest;
@@ -27,6 +28,8 @@ use crate::job::Context;
 use crate::ui::Cell;
 
 /// Manage Redis users, passwords and permissions.
+///
+/// These commands are for users that the inventory does not declare with [[user]].
 ///
 /// A change applies immediately to all nodes, including those that are currently down. It requires
 /// a working majority of the nodes. Two hosts must confirm the change, unless you select only one
@@ -110,6 +113,7 @@ struct PreparedChange {
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     let hosts = cluster::select(context, &inventory)?;
+    declared::ensure_may_change(&action, &inventory, context)?;
     if let Some(cluster) = local {
         let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, retry_timeout: CHANGE_TIMEOUT };
         let users = unless_interrupted(nodes.read(), context).await??;
@@ -125,6 +129,9 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let all = HostNode::all(&inventory, &hosts, cluster::max_parallel(context, &inventory));
     let nodes = Nodes { all, retry_timeout: CHANGE_TIMEOUT };
     let users = unless_interrupted(nodes.read(), context).await??;
+    if declared::print_password(&action, &inventory, &users.list, context)? {
+        return Ok(());
+    }
     let (members, is_open) = (nodes.members(&users), nodes.is_open(&users));
     if is_open {
         context.ui.warn(OPEN_CLUSTER_WARNING);
@@ -155,19 +162,6 @@ pub async fn suggest_first_user(context: &Context, inventory: &Inventory, fleet:
         && leader.needs_first_user()
     {
         context.ui.hint(format!("{NO_USERS}: {}", api::users::add_one()));
-    }
-}
-
-/// Normalizes ACL rules to the form in which a node lists them. The nodes validate their meaning.
-fn normalize_rules(text: &str) -> Result<String, &'static str> {
-    // Backquotes are stripped from host responses, so a rule that contains one would never match
-    // the user list that is read back to confirm the change.
-    if text.contains('`') {
-        return Err("a rule cannot contain a backquote; in a pattern, use ? instead");
-    }
-    match Vec::from_iter(text.split_whitespace()).as_slice() {
-        [] => Err("specify at least one rule; -@all allows nothing"),
-        rules => Ok(rules.join(" ")),
     }
 }
 

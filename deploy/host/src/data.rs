@@ -338,6 +338,7 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
         layout::INVENTORY,
         layout::PRESET,
         layout::SERVICES,
+        layout::USERS,
         layout::WIPING,
         layout::COMPANION,
     ] {

@@ -41,6 +41,8 @@ pub const MEMBERS: &str = "members.toml";
 pub const INVENTORY: &str = "inventory.toml";
 pub const PRESET: &str = "preset.toml";
 pub const SERVICES: &str = api::service::LISTINGS_FILE;
+/// The users that the inventory declared when `up` last applied them. It holds no secrets.
+pub const USERS: &str = "users.json";
 pub const HISTORY: &str = "history.json";
 pub const AUDIT: &str = "audit.ndjson";
 pub const LOCK: &str = "lock";

@@ -1,6 +1,8 @@
 //! Polling with a deadline. Also used by `paxosctl`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The interval between attempts, and the overall deadline.
 ///

@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Increment this whenever a message changes.
-pub const VERSION: u32 = 18;
+pub const VERSION: u32 = 19;
 /// The first line that `serve` prints consists of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 

@@ -59,6 +59,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         access: deploy.read(layout::ACCESS)?,
         ca: deploy.read(layout::CA)?,
         history: deploy.read(layout::HISTORY)?,
+        declared_users: deploy.read(layout::USERS)?,
         backup_job: BackupDigests {
             settings: deploy.digest(layout::BACKUP_JOB),
             environment: deploy.digest(layout::BACKUP_ENVIRONMENT),

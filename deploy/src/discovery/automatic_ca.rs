@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use hosts::Inventory;
+use hosts::{Certificates, Inventory};
 
 use crate::artifacts::certificates::{AutomaticCa, is_issued_by};
 use crate::discovery::facts::{AllFacts, Facts};
@@ -96,6 +96,25 @@ pub fn in_use(inventory: &Inventory, facts: &AllFacts) -> InUse {
         true => InUse::Plaintext,
         false => InUse::Unknown,
     }
+}
+
+/// Sets the TLS settings of `inventory` to what a client of the nodes needs. Returns the CA's
+/// certificates if the cluster uses the automatic CA.
+pub fn adopt(inventory: &mut Inventory, facts: &AllFacts) -> Option<String> {
+    inventory.automatic_ca_file()?;
+    match in_use(inventory, facts) {
+        InUse::Ca(certificates) => {
+            if let Certificates::Automatic { from_hosts, .. } =
+                &mut inventory.tls.as_mut()?.certificates
+            {
+                *from_hosts = Some(certificates.clone());
+            }
+            return Some(certificates);
+        }
+        InUse::Plaintext => inventory.tls = None,
+        InUse::Unknown => {}
+    }
+    None
 }
 
 pub(crate) fn has_read_all(inventory: &Inventory, facts: &AllFacts) -> bool {

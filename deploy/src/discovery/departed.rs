@@ -1,28 +1,92 @@
-//! Finds gateways and monitors that have left the inventory, and may still be running.
+//! Finds hosts that have left the inventory, and may still be running.
 //!
 //! The source is the copy of the previous inventory on each node's host. Nothing here connects to a
-//! departed host. A warning names one only if the copies on two machines agree, so a single
-//! compromised host cannot choose the target of the suggested command.
+//! departed gateway or monitor. A warning names one only if the copies on two machines agree, so a
+//! single compromised host cannot choose the target of the suggested command.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use api::messages::{Command, Message, Verb, message};
-use hosts::{Host, Inventory, Role, SshAddress, is_same_address};
+use api::status::{self, NodeStatus};
+use hosts::{Host, HostKeys, Inventory, Role, Ssh, SshAddress, is_same_address};
 use paxos_host::protocol::{ReadFile, TextFile};
 
-use crate::discovery::facts;
+use crate::discovery::facts::{self, AllFacts, Facts};
 use crate::error::{Error, Result};
-use crate::remote::fleet::{Fleet, in_parallel};
+use crate::remote::fleet::{Fleet, Member, in_parallel};
+use crate::remote::ssh::{Destination, Session};
 use crate::role::report;
+
+/// The list of members comes from a host, and each one costs a login.
+const MEMBERS_MAX: usize = 100;
 
 /// Reads the copies of the inventory on `nodes`, and returns [`warnings`]. Call this before a plan
 /// replaces the copies.
 pub async fn read_warnings(inventory: &Inventory, nodes: &Fleet) -> Vec<(Role, Message)> {
+    let copies = read_copies(nodes).await;
+    warnings(inventory, &Vec::from_iter(copies.iter().map(|(it, text)| (&*it.host, text.as_str()))))
+}
+
+async fn read_copies(nodes: &Fleet) -> Vec<(Member, String)> {
     let action = "read the previous inventory";
     let (copies, _) =
         nodes.gather(async |member| member.call(action, ReadFile(TextFile::Inventory)).await).await;
-    let copies = copies.iter().filter_map(|(member, text)| Some((&*member.host, text.as_deref()?)));
-    warnings(inventory, &Vec::from_iter(copies))
+    copies.into_iter().filter_map(|(member, text)| Some((member, text?))).collect()
+}
+
+/// Logs in to the members that have left the inventory. One of them may be the leader, and the
+/// quorum guard needs their state. Omits those that are unreachable.
+///
+/// A compromised host can forge a copy, so a login uses only the operator's own keys and jump hosts,
+/// needs a known host key, and counts only if it finds the member's disk.
+pub async fn connect_members(
+    inventory: &Inventory,
+    nodes: &Fleet,
+    facts: &AllFacts,
+) -> Vec<(Member, Facts)> {
+    let newest = facts::statuses(facts).max_by_key(|status| status.configuration.number);
+    let Some(NodeStatus { configuration, cluster_uuid, .. }) = newest else { return Vec::new() };
+    let unlisted = configuration.members.iter().filter(|it| inventory.host_by_id(it.id).is_none());
+    let unlisted = Vec::from_iter(unlisted.take(MEMBERS_MAX));
+    if unlisted.is_empty() {
+        return Vec::new();
+    }
+    let copies = read_copies(nodes).await;
+    let saved = Vec::from_iter(copies.iter().flat_map(|it| hosts::hosts_from_saved_copy(&it.1)));
+    let connect = async |member: &status::Member| {
+        let host = host_of(inventory, member, &saved)?;
+        let session = Session::connect(&Destination::of(inventory, &host)).await.ok()?;
+        let member = Member { host: Arc::new(host), session };
+        let facts = facts::read(&member).await.ok()?;
+        let identity = facts.data_dir.identity()?;
+        let is_its_disk = identity.id == member.host.id
+            && identity.cluster_uuid.replace('-', "") == cluster_uuid.replace('-', "");
+        is_its_disk.then_some((member, facts))
+    };
+    in_parallel(unlisted, inventory.max_parallel, connect).await.into_iter().flatten().collect()
+}
+
+/// Returns how to reach a member that has left the inventory. `None` if a listed host has taken over
+/// its directories.
+fn host_of(inventory: &Inventory, member: &status::Member, saved: &[Host]) -> Option<Host> {
+    let mut host = match saved.iter().find(|host| host.peer_endpoint() == member.peer) {
+        Some(host) => host.clone(),
+        // It joined after the copies were made, so it is probably set up like the others.
+        None => {
+            let address = member.peer.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned();
+            Host { advertise: address.clone(), address, ..inventory.hosts[0].clone() }
+        }
+    };
+    let Ssh { user, port, sudo, .. } = host.ssh;
+    let own = inventory.hosts[0].ssh.clone();
+    host.ssh = Ssh { user, port, sudo, host_keys: HostKeys::Strict, ..own };
+    host.id = member.id;
+    let suffix = if inventory.host(&member.name).is_some() { "-old" } else { "" };
+    host.name = format!("{}{suffix}", member.name);
+    let is_taken_over =
+        |it: &Host| it.shares_machine_with(&host) && it.deploy_dir == host.deploy_dir;
+    (!inventory.hosts.iter().any(is_taken_over)).then_some(host)
 }
 
 /// Returns the role and a warning for each service that is in the `copies`, but not in the inventory.

@@ -31,7 +31,7 @@ pub enum Key {
     /// The agent, represented by the name of the `paxos-host` binary that runs the node.
     #[serde(rename = "watcher")]
     Agent,
-    /// An unknown key, which a newer release wrote to a host's history.
+    /// `member NAME`, `user NAME`, or a key that a newer release wrote to a host's history.
     #[serde(untagged)]
     Other(SanitizedText),
 }
@@ -62,6 +62,19 @@ impl From<&str> for SanitizedText {
 impl fmt::Display for SanitizedText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
+    }
+}
+
+impl Key {
+    /// Returns the group of keys that an outdated inventory or `paxosctl` reverts together.
+    pub(crate) fn group(&self) -> &str {
+        match self {
+            Key::Setting(_) => "settings",
+            Key::Certificate => "certificate",
+            Key::Release => "release",
+            Key::Agent => "agent",
+            Key::Other(name) => name.0.split(' ').next().unwrap_or_default(),
+        }
     }
 }
 
@@ -107,6 +120,14 @@ impl Values {
         Values(values)
     }
 
+    /// Returns the values of members or users, which `kind` names.
+    pub fn of<'a>(kind: &str, named: impl Iterator<Item = (&'a String, String)>) -> Values {
+        let entry = |(name, value): (_, String)| {
+            (Key::Other(format!("{kind} {name}").into()), value.into())
+        };
+        Values(named.map(entry).collect())
+    }
+
     pub fn with_release(mut self, release: Option<&str>) -> Values {
         self.0.extend(release.map(|release| (Key::Release, release.into())));
         self
@@ -115,6 +136,10 @@ impl Values {
     pub fn with_agent_of(mut self, deployment: Option<&Deployment>) -> Values {
         self.0.extend(deployment.map(|it| (Key::Agent, it.agent.as_str().into())));
         self
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.0.keys()
     }
 
     pub fn get(&self, key: &Key) -> Option<&SanitizedText> {

@@ -20,7 +20,9 @@ use paxos_host::protocol::{
 use serde::Serialize;
 
 pub use self::data_dir::DataDir;
-pub use self::installation::{Installation, PreviousDeployment, SETTINGS};
+pub use self::installation::{
+    DeclaredUser, DeclaredUsers, Installation, PreviousDeployment, SETTINGS,
+};
 pub use self::settings::Settings;
 use crate::artifacts::certificates::AutomaticCa;
 use crate::discovery::cluster_state::{self, NodeReport, no_leader};
@@ -69,6 +71,14 @@ pub type AllFacts = BTreeMap<u32, Facts>;
 impl Facts {
     pub fn start_error_reason(&self) -> Option<Reason> {
         self.start_error.as_ref().map(|error| error.reason)
+    }
+
+    /// Returns whether the installed node is the one that `host` describes in a saved inventory.
+    pub(crate) fn is_node_of(&self, host: &hosts::Host) -> bool {
+        self.data_dir.identity().is_some_and(|identity| {
+            host.declared_id == Some(identity.id)
+                || self.settings.values.setting("name") == Some(&host.name)
+        })
     }
 
     /// Returns the release that the node is running, or would run if started.
@@ -225,6 +235,10 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         custom_files: survey.custom_files,
         ca: survey.ca.as_deref().and_then(AutomaticCa::parse),
         history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
+        users: survey
+            .declared_users
+            .and_then(|json| serde_json::from_str(&json).ok())
+            .unwrap_or_default(),
         previous: survey.previous.map(|(deployment, text)| PreviousDeployment { deployment, text }),
         previous_store_versions: survey.previous_store_versions,
         has_invalid_settings: survey.rejects_settings,

@@ -95,15 +95,12 @@ impl History {
         wanted: &Values,
     ) -> Vec<(&Author, &Difference)> {
         let mut undone = Vec::new();
-        // The release, the agent and the certificate are each evaluated as a separate group. All
-        // other keys share the group `None`.
-        let group_of = |key: &Key| {
-            matches!(key, Key::Release | Key::Agent | Key::Certificate).then(|| key.clone())
-        };
-        for group in [None, Some(Key::Release), Some(Key::Agent), Some(Key::Certificate)] {
+        // Compare only what both sides describe: a node's settings and release, members, or users.
+        let groups = BTreeSet::from_iter(present.keys().chain(wanted.keys()).map(Key::group));
+        for group in groups {
             let mut changes = Vec::new();
             for Change { author, differences, .. } in &self.changes {
-                let in_group = differences.iter().filter(|it| group_of(&it.key) == group);
+                let in_group = differences.iter().filter(|it| it.key.group() == group);
                 changes.push((author, in_group.collect::<Vec<_>>()));
             }
             changes.retain(|(_, differences)| !differences.is_empty());

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use api::messages::Message;
 use hosts::{Host, Inventory};
 
 use super::planning::Unplanned;
 use super::{GroupPlan, ServicePins};
 use crate::digest;
-use crate::error::{Error, Result};
+use crate::error::{Error, Kind, Result};
 use crate::plan::{Group, Plan, Request, RiskKind};
 
 pub struct Applied<'a> {
@@ -18,6 +19,13 @@ pub struct Applied<'a> {
     pub selected_nodes: Vec<&'a Host>,
     /// One error for each selected node that could not be reached or read.
     pub skipped_nodes: Vec<Error>,
+    /// The plans for the users and for each change of the members, as they were shown.
+    pub stage_plans: Vec<Plan>,
+    /// The hosts whose members `up` has removed, as far as it could reach them.
+    pub removed_hosts: Vec<Host>,
+    /// How the members and the users still differ from the inventory after `up`.
+    pub other_members: Vec<Message>,
+    pub other_users: Vec<Message>,
     /// The non-empty service plans, by service name.
     pub service_plans: BTreeMap<String, Plan>,
     /// What a saved plan records about each service that could be planned.
@@ -40,6 +48,10 @@ impl<'a> Applied<'a> {
             audit_id: None,
             selected_nodes: request.selected_nodes(),
             skipped_nodes: Vec::new(),
+            stage_plans: Vec::new(),
+            removed_hosts: Vec::new(),
+            other_members: Vec::new(),
+            other_users: Vec::new(),
             service_plans: BTreeMap::new(),
             service_pins: ServicePins::new(),
             has_changed_services: false,
@@ -63,6 +75,20 @@ impl<'a> Applied<'a> {
                 }
             }
         }
+    }
+
+    /// Records the plans of the stage `name` before they are shown.
+    pub(super) fn record_stage(&mut self, name: &str, plans: &[GroupPlan<'_>]) {
+        if !plans.is_empty() {
+            let lines = Vec::from_iter(plans.iter().flat_map(|it| it.pin()));
+            self.service_pins.insert(name.to_owned(), digest::of_bytes(lines.concat().as_bytes()));
+            self.stage_plans.extend(plans.iter().map(|it| it.plan.clone()));
+        }
+    }
+
+    /// Records the outcome of a part of the command that ran as an operation of its own.
+    pub(super) fn record_part(&mut self, part: &Applied<'_>) {
+        self.audit_id = part.audit_id.clone().or(self.audit_id.take());
     }
 
     /// Records and returns the plans among `outcomes`. Returns the failures without recording them.
@@ -127,7 +153,17 @@ impl<'a> Applied<'a> {
         self.postponed_upgrades.is_empty() && self.failed_services.is_empty()
     }
 
+    /// Fails if `up` has left members or users that differ from the inventory.
+    pub fn ensure_no_difference_remains(&self) -> Result<()> {
+        let differences = [&self.other_members[..], &self.other_users].concat();
+        if differences.is_empty() {
+            return Ok(());
+        }
+        let error = Error::new(Kind::Partly, "the cluster still differs from the inventory");
+        Err(Error { hints: differences, ..error })
+    }
+
     pub fn has_differences(&self) -> bool {
-        self.plan.differs() || !self.service_plans.is_empty()
+        self.plan.differs() || !self.stage_plans.is_empty() || !self.service_plans.is_empty()
     }
 }

@@ -14,23 +14,21 @@ use crate::remote::fleet::Member;
 impl<O: Operator> Driver<'_, '_, O> {
     /// Makes the nodes reject plaintext if that is due and the operator allows it. Otherwise only
     /// makes the gateways replace their plaintext connections.
-    pub(super) async fn finish_encryption(&mut self, applied: &mut Applied<'_>) -> Result<()> {
+    pub(super) async fn finish_encryption(&self, applied: &mut Applied<'_>) -> Result<()> {
         let request = &self.request;
         let inventory = request.desired.inventory;
         // A saved plan does not have this stage, and `--no-restart` leaves the nodes' release as it is.
         let is_due = applied.plan.keeps_plaintext
-            && matches!(request.operation, Operation::Up { saved_pins: None })
+            && matches!(request.operation, Operation::Up { .. })
+            && self.options.saved_service_pins.is_none()
             && request.selected.len() == inventory.all_hosts().count()
             && applied.has_reached_nodes_and_gateways(inventory);
         let has_changed_gateways =
             applied.has_changed_services && inventory.gateways().next().is_some();
-        if !request.operation.sends_members()
-            || self.operator.is_interrupted()
-            || !(is_due || has_changed_gateways)
-        {
+        if self.operator.is_interrupted() || !(is_due || has_changed_gateways) {
             return Ok(());
         }
-        let nodes = cluster_state::read(self.nodes).await;
+        let nodes = cluster_state::read(&self.nodes).await;
         // A node of release 0.4 would disconnect a gateway's clients when it closes their plaintext
         // connections. Its status does not say that it serves plaintext, which identifies it. All
         // nodes run the same release by now, so one newer node is proof enough.
@@ -53,16 +51,16 @@ impl<O: Operator> Driver<'_, '_, O> {
 
     /// Returns false if the operator did not allow it. That is not an error, because everything
     /// else is done, and no client is worse off than before.
-    async fn require_tls(&mut self, applied: &mut Applied<'_>) -> Result<bool> {
-        self.request.operation = Operation::RequireTls;
+    async fn require_tls(&self, applied: &mut Applied<'_>) -> Result<bool> {
+        let driver = self.for_operation(Operation::RequireTls, &self.nodes);
         // The result keeps the first plan unless this one is the only change.
-        let plans = self.replan(vec![Group::Nodes], &mut Applied::new(&self.request)).await?;
+        let plans = driver.replan(vec![Group::Nodes], &mut Applied::new(&self.request)).await?;
         self.operator.show(&plans, 0);
         if self.operator.accept(&plans[0].plan.risks).is_err() {
             self.operator.notify(Notice::PlaintextRemains);
             return Ok(false);
         }
-        let executed = self.execute(&plans[0]).await;
+        let executed = driver.execute(&plans[0]).await;
         self.operator.notify(Notice::ExecutionEnded);
         let (audit_id, planned) = executed?;
         if applied.audit_id.is_none() {

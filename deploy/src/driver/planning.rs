@@ -4,11 +4,12 @@ use api::messages::message;
 use futures_util::future::join;
 use hosts::{Certificates, Host, Inventory};
 
-use super::{Applied, Driver, GroupPlan, Notice, Operator};
-use crate::discovery::cluster_state;
+use super::{Applied, Driver, GroupPlan, Notice, Operator, unreachable};
 use crate::discovery::facts::{self, AllFacts, Facts};
+use crate::discovery::{automatic_ca, cluster_state};
 use crate::error::{Error, Kind, Result};
 use crate::execute;
+use crate::plan::addresses::known_addresses;
 use crate::plan::{self, Group, Operation, Plan, Request, Stage, Step};
 use crate::remote::fleet::{Fleet, in_parallel};
 use crate::remote::lock::{self, Holder};
@@ -18,15 +19,16 @@ use crate::role::report;
 pub(super) type Unplanned<'a> = (Group<'a>, Error);
 
 /// What the hosts of one group have reported.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Observed {
     fleet: Fleet,
-    facts: AllFacts,
-    errors: Vec<Error>,
+    pub(super) facts: AllFacts,
+    pub(super) errors: Vec<Error>,
 }
 
+#[derive(Default)]
 pub(super) struct Survey<'a> {
-    nodes: Observed,
+    pub(super) nodes: Observed,
     services: Vec<(&'a Host, Result<Observed>)>,
 }
 
@@ -43,9 +45,9 @@ pub(super) fn reviewed_services<'a>(request: &Request<'a>) -> Vec<&'a Host> {
 }
 
 impl<'a, O: Operator> Driver<'a, '_, O> {
-    pub(super) async fn survey(&self) -> Survey<'a> {
+    async fn survey(&self) -> Survey<'a> {
         // A command that holds the nodes' lock changes the services next.
-        self.operator.wait_for_lock(self.nodes).await;
+        self.wait_for_lock(Group::Nodes, &self.nodes).await;
         let observe = async |host| (host, self.observe(Group::Service(host)).await);
         let services =
             in_parallel(reviewed_services(&self.request), self.options.parallel, observe);
@@ -65,8 +67,16 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
     /// its changes would make the plan outdated.
     async fn observe(&self, group: Group<'_>) -> Result<Observed> {
         let fleet = self.connect(group).await?;
-        self.operator.wait_for_lock(&fleet).await;
+        self.wait_for_lock(group, &fleet).await;
         Ok(self.read(group, fleet).await)
+    }
+
+    async fn wait_for_lock(&self, group: Group<'_>, fleet: &Fleet) {
+        let progress = self.operator.progress(group);
+        let locking = self.locking(&progress);
+        if locking.wait_until_free(fleet).await && locking.may_wait() {
+            progress.notice("cluster", "the operator lock is free; planning");
+        }
     }
 
     async fn read(&self, group: Group<'_>, fleet: Fleet) -> Observed {
@@ -75,20 +85,21 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
         Observed { fleet, facts, errors }
     }
 
-    /// Returns the nodes' plan, if the request has one.
-    pub(super) async fn plan_nodes(
-        &mut self,
-        survey: &Survey<'a>,
-        applied: &mut Applied<'_>,
-    ) -> Result<Vec<GroupPlan<'a>>> {
+    pub(super) async fn plan_nodes(&mut self, applied: &mut Applied<'_>) -> Result<()> {
+        self.survey = self.survey().await;
+        let survey = &self.survey;
+        self.predicted.clone_from(&survey.nodes.facts);
+        let known = known_addresses(plan::newest_configuration(&self.predicted), &self.predicted);
+        self.request.member_addresses =
+            known.into_values().flat_map(|it| [it.client, it.http]).collect();
         let is_full_rollback =
             matches!(self.request.operation, Operation::RollBack) && !self.request.has_selection;
         if is_full_rollback && let Some(release) = release_behind_services(survey) {
             self.request.nodes_release = Some(release.to_owned());
-            return Ok(Vec::new());
+            return Ok(());
         }
         if self.request.groups(Stage::Nodes).is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
         let planned = self.plan_to_show(Group::Nodes, survey.nodes.clone()).await?;
         let unread = survey.services.iter().filter(|(_, observed)| observed.is_err());
@@ -104,14 +115,14 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
         let target = rolled_back.and_then(|host| host.deployment.as_ref());
         self.request.nodes_release = target.map(|deployment| deployment.release.clone());
         applied.record_planned(&planned);
-        Ok(vec![planned])
+        self.plans.push(planned);
+        Ok(())
     }
 
-    pub(super) async fn plan_services(
-        &self,
-        Survey { nodes, services }: Survey<'a>,
-        applied: &mut Applied<'_>,
-    ) -> (Vec<GroupPlan<'a>>, Vec<Unplanned<'a>>) {
+    pub(super) async fn plan_services(&mut self, applied: &mut Applied<'_>) -> Result<()> {
+        self.for_services = Some(self.predict_inventory());
+        let services = std::mem::take(&mut self.survey.services);
+        let nodes = &self.survey.nodes;
         let plan = async |(host, observed): (&'a Host, Result<Observed>)| {
             let group = Group::Service(host);
             let plan = async {
@@ -126,7 +137,11 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
             };
             (group, plan.await)
         };
-        applied.record_all(in_parallel(services, self.options.parallel, plan).await)
+        let (plans, unplanned) =
+            applied.record_all(in_parallel(services, self.options.parallel, plan).await);
+        self.plans.extend(plans);
+        self.unplanned = unplanned;
+        Ok(())
     }
 
     /// Reads and plans these groups again.
@@ -177,9 +192,13 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
         if let Group::Service(_) = group {
             Error::merge(errors.clone())?;
         }
-        let plan = self
-            .draft(group, &facts, &errors)
-            .map_err(|error| cluster_state::explain(error, &facts::by_node(&facts), &errors))?;
+        let operation = self.request.operation;
+        let plan = match operation {
+            Operation::Users => self.draft_users(&fleet, &facts).await,
+            _ => self.draft(group, &facts, &errors),
+        };
+        let plan =
+            plan.map_err(|error| cluster_state::explain(error, &facts::by_node(&facts), &errors))?;
         if facts.is_empty() {
             // If no host responded, an empty plan does not mean that there is nothing to do.
             Error::merge(errors.clone())?;
@@ -189,7 +208,7 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
             execute::ensure_can_start(inventory, member, &facts[&member.host.id], &plan.hosts[0])
                 .await?;
         }
-        Ok(GroupPlan { group, plan, facts, host_errors: errors, is_postponed: false })
+        Ok(GroupPlan { group, operation, plan, facts, host_errors: errors, is_postponed: false })
     }
 
     pub(super) fn draft(
@@ -199,21 +218,19 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
         errors: &[Error],
     ) -> Result<Plan> {
         let request = self.request_for(group);
-        let draft = match (group, request.operation) {
-            (Group::Service(_), _) | (_, Operation::RequireTls) => request.draft(group, facts),
-            (Group::Nodes, _) => self.operator.draft(&request, facts, errors),
+        let draft = match group {
+            Group::Service(_) => request.draft(group, facts),
+            Group::Nodes => {
+                unreachable::draft(&request, facts, errors, self.options.skips_unreachable)
+            }
         };
         request.review(group, draft?, facts)
     }
 
-    /// Returns the inventory that the services will need once the `nodes` plan has run.
-    pub(super) fn predict_inventory(
-        &self,
-        survey: &Survey<'_>,
-        nodes: Option<&GroupPlan<'_>>,
-    ) -> Inventory {
-        let mut inventory = self.inventory_from(&survey.nodes.facts);
-        let hosts = nodes.iter().flat_map(|it| &it.plan.hosts);
+    /// Returns the inventory that the services will need once the plans for the nodes have run.
+    fn predict_inventory(&self) -> Inventory {
+        let mut inventory = self.inventory_from(&self.predicted);
+        let hosts = self.plans.iter().flat_map(|it| &it.plan.hosts);
         let mut new_ca = hosts.filter(|host| host.steps.contains(&Step::WriteCa));
         let is_unknown = |tls: &hosts::Tls| {
             matches!(tls.certificates, Certificates::Automatic { from_hosts: None, .. })
@@ -238,9 +255,14 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
         inventory
     }
 
-    pub(super) async fn read_inventory(&self) -> Inventory {
+    /// Reads the members and the CA that the nodes have after their change.
+    pub(super) async fn read_result(&mut self, applied: &mut Applied<'_>) {
         // The nodes' plan has already reported the hosts that cannot be read.
-        self.inventory_from(&facts::survey(self.nodes).await.0)
+        let (facts, _) = facts::survey(&self.nodes).await;
+        self.for_services = Some(self.inventory_from(&facts));
+        if let Operation::Up { .. } = self.request.operation {
+            applied.other_members = self.differences(&facts);
+        }
     }
 
     /// Returns the inventory with the CA that the nodes use. Hosts that are not members are omitted,
@@ -250,7 +272,11 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
         if !self.request.operation.sends_members() {
             return inventory;
         }
-        self.operator.use_ca(&mut inventory, node_facts);
+        if let Some(certificates) = automatic_ca::adopt(&mut inventory, node_facts)
+            && let Some(path) = inventory.automatic_ca_file()
+        {
+            self.operator.notify(Notice::CaInUse(path, &certificates));
+        }
         if let Some(members) = plan::newest_configuration(node_facts)
             && inventory.hosts.iter().any(|host| members.member(host.id).is_some())
         {

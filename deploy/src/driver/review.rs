@@ -19,12 +19,32 @@ pub(super) enum Refusal {
 }
 
 impl<'a, O: Operator> Driver<'a, '_, O> {
-    pub(super) fn ensure_matches_saved_plan(&self, applied: &Applied<'_>) -> Result<()> {
+    /// A risk that is not accepted ends the command here.
+    pub(super) fn review_all(&mut self, applied: &mut Applied<'_>) -> Result<()> {
+        let plans = std::mem::take(&mut self.plans);
+        let (nodes, services) = plans.split_at(plans.partition_point(GroupPlan::is_for_nodes));
+        // "No changes" would be wrong beside a plan for the members or the users.
+        for planned in nodes.iter().filter(|it| nodes.len() == 1 || it.plan.differs()) {
+            self.operator.show(std::slice::from_ref(planned), 0);
+        }
+        self.operator.show(services, self.unplanned.len());
+        self.ensure_matches_saved_plan(applied)?;
+        if self.request.is_dry_run {
+            return applied.fail_all(std::mem::take(&mut self.unplanned));
+        }
+        self.plans = self.review(plans, Refusal::EndsCommand, applied)?;
+        Ok(())
+    }
+
+    fn ensure_matches_saved_plan(&self, applied: &Applied<'_>) -> Result<()> {
         let Some(saved) = self.options.saved_service_pins else { return Ok(()) };
         let names = BTreeSet::from_iter(saved.keys().chain(applied.service_pins.keys()));
         let changed =
             names.into_iter().filter(|it| saved.get(*it) != applied.service_pins.get(*it));
-        plan::ensure_unchanged(&Vec::from_iter(changed.map(|name| format!("host {name}"))))
+        // Only the name of a stage has a space.
+        let describe =
+            |name: &String| if name.contains(' ') { name.clone() } else { format!("host {name}") };
+        plan::ensure_unchanged(&Vec::from_iter(changed.map(describe)))
     }
 
     /// Asks about the risks and then about the plans. Returns the plans as they may be executed.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Applied, Driver, GroupPlan, Notice, Operator};
-use crate::discovery::machine;
+use super::{Applied, Driver, GroupPlan, Notice, Operator, unreachable};
+use crate::discovery::{facts, machine};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::plan::{self, Group, HostPlan, Operation};
@@ -17,6 +17,20 @@ const WAVE_GROWTH: usize = 4;
 type Executed<'a> = Result<(String, GroupPlan<'a>)>;
 
 impl<'a, O: Operator> Driver<'a, '_, O> {
+    pub(super) async fn change_nodes(&mut self, applied: &mut Applied<'_>) -> Result<()> {
+        if let Operation::Up { saved_pins } = &mut self.request.operation
+            && applied.audit_id.is_some()
+        {
+            // The earlier stages of this command have changed the hosts.
+            *saved_pins = None;
+        }
+        let is_later = |it: &GroupPlan<'_>| matches!(it.operation, Operation::Users);
+        let plans = self.take_plans(|it| it.is_for_nodes() && !is_later(it));
+        self.execute_until_done(plans, applied).await?;
+        self.operator.notify(Notice::NodesDone);
+        Ok(())
+    }
+
     /// Executes the plans. If the operator is willing to wait, a group that another command has
     /// changed meanwhile is planned and reviewed again.
     pub(super) async fn execute_until_done(
@@ -31,14 +45,16 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
                 applied.has_changed_services = true;
                 self.operator.notify(Notice::ChangingServices(&plans));
             }
-            self.operator.before_execution().await;
             let results = self.execute_in_waves(&plans).await;
             self.operator.notify(Notice::ExecutionEnded);
             let mut outdated = Vec::new();
             for (group, executed) in results {
                 match executed {
                     Ok((audit_id, planned)) => applied.record_executed(&planned, audit_id),
-                    Err(error) if error.kind == Kind::Outdated && self.operator.may_wait() => {
+                    Err(error)
+                        if error.kind == Kind::Outdated
+                            && self.locking(&self.operator.progress(group)).may_wait() =>
+                    {
                         self.operator.notify(Notice::Replanning);
                         outdated.push(group);
                     }
@@ -134,10 +150,11 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
             let mut run = Run::new(inventory, &fresh.plan, fleet, &progress);
             run.health_timeout = role::health_timeout(fresh.plan.role, self.options.health_timeout);
             run.boot_timeout = self.options.boot_timeout;
-            match (group, self.request.operation) {
-                (Group::Nodes, Operation::RequireTls) => run.execute().await?,
-                (Group::Nodes, _) => self.operator.execute_on_nodes(run).await?,
-                (Group::Service(host), _) => {
+            run.catch_up_timeout = self.options.catch_up_timeout;
+            run.operator.clone_from(&self.request.operator);
+            match group {
+                Group::Nodes => self.execute_on_nodes(run).await?,
+                Group::Service(host) => {
                     run.execute().await?;
                     let is_postponed = shown.is_postponed;
                     self.operator.notify(Notice::ServiceDone { name: &host.name, is_postponed });
@@ -145,8 +162,50 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
             }
             Ok(fresh)
         };
-        self.operator.with_lock(&self.connect(group).await?, &progress, work).await
+        self.locking(&progress).run(&self.connect(group).await?, work).await
     }
+
+    async fn execute_on_nodes(&self, mut run: Run<'_>) -> Result<()> {
+        self.operator.recheck(run.fleet).await?;
+        if let Some(command) = &self.options.resume {
+            run.resume = command.clone();
+        }
+        match (run.execute().await, self.request.operation) {
+            (Err(error), Operation::RollBack) if run.progress.stop_reason().is_none() => {
+                Err(with_failed_rollback_hint(error))
+            }
+            (Ok(()), Operation::Up { .. } | Operation::Reload) => {
+                self.ensure_no_steps_remain(run.fleet).await
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    async fn ensure_no_steps_remain(&self, fleet: &Fleet) -> Result<()> {
+        let (facts, errors) = facts::survey(fleet).await;
+        let remaining =
+            unreachable::draft(&self.request, &facts, &errors, self.options.skips_unreachable)?;
+        if remaining.is_empty() {
+            return Ok(());
+        }
+        let error = Error::new(Kind::Partly, "the hosts do not match the inventory yet")
+            .hint("run the command again to continue");
+        Err(remaining.lines().into_iter().fold(error, Error::because))
+    }
+}
+
+/// Adds hints on how to proceed after a failed rollback.
+fn with_failed_rollback_hint(error: Error) -> Error {
+    error
+        .and_hint(
+            "if the previous release replays the log with different results, stop your \
+             applications, and run `paxosctl backup` and `paxosctl stop --all`. Then run `paxosctl \
+             restore --set-aside FILE` using the previous release",
+        )
+        .and_hint(
+            "if the nodes crash every time they start, stop them with `paxosctl stop --all`. \
+             `paxosctl rollback` then starts them with their previous release",
+        )
 }
 
 /// A lost connection says nothing about a release, but a host that does not return from a reboot

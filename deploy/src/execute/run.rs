@@ -6,15 +6,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::messages::Message;
+use rules::rule;
 
 use crate::discovery::cluster_state::{self, ClusterState, NodeState};
 use crate::error::{Error, Kind, Result};
 use crate::plan::{Goal, HostPlan, Plan, Quorum, guard};
 use crate::progress::Progress;
+use crate::remote::audit;
 use crate::remote::fleet::{Fleet, Member};
 
 /// The default for [`Run::health_timeout`].
 pub const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+/// The default for [`Run::catch_up_timeout`].
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 /// The default for [`Run::boot_timeout`].
 pub const BOOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Extra time beyond the health check timeout in which `paxosctl` can confirm a deployment.
@@ -33,6 +37,8 @@ pub struct Run<'a> {
     pub boot_timeout: Duration,
     /// The `paxosctl` command that resumes an interrupted run, for use in error hints.
     pub resume: Message,
+    /// Who is running the command.
+    pub operator: String,
     completed_steps: AtomicUsize,
 }
 
@@ -49,9 +55,10 @@ impl<'a> Run<'a> {
             fleet,
             progress,
             health_timeout: HEALTH_TIMEOUT,
-            catch_up_timeout: Duration::from_secs(600),
+            catch_up_timeout: CATCH_UP_TIMEOUT,
             boot_timeout: BOOT_TIMEOUT,
             resume: "the same command".into(),
+            operator: audit::operator(),
             completed_steps: AtomicUsize::new(0),
         }
     }
@@ -71,7 +78,7 @@ impl<'a> Run<'a> {
     /// Fails if the cluster would lose its quorum without the nodes in `stopped`. Rereads the state
     /// of all nodes, which may have changed since the plan was made.
     pub(crate) async fn check_quorum(&self, stopped: &BTreeSet<u32>) -> Result<()> {
-        if self.plan.quorum == Quorum::MayBeLost {
+        if !rule!(StopKeepsQuorum, self.plan.quorum == Quorum::Keep) {
             return Ok(());
         }
         let (voters, cluster) = self.read_voters().await;

@@ -1,7 +1,7 @@
 //! Requests to the nodes' admin sockets. Changes are sent to the leader. Because the leader may
 //! change and responses may be lost, a change is retried until the cluster state reflects it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::admin::{MemberChange, Request};
 use api::format::sanitize_text;
@@ -9,6 +9,7 @@ use api::status::{Configuration, NodeStatus};
 use config::Members;
 use paxos_host::protocol::{AskNode, Output};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::discovery::cluster_state;
 use crate::error::{Kind, Result};

@@ -137,17 +137,16 @@ pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
             let lost = live.members.iter().filter(|member| !has_data(member.id));
             lost.map(|m| LostMember::new(&m.name, &m.http, [&m.peer, &m.client])).collect()
         }
-        None => previous_hosts(facts, |host| !has_data(host.id)),
+        None => previous_hosts(facts, |host| !facts.values().any(|it| it.is_node_of(host))),
     }
 }
 
 /// Returns the members of the previous cluster whose hosts are not in the inventory.
 pub fn outside_inventory(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
-    let ids_on_disks: BTreeSet<u32> =
-        facts.values().filter_map(|f| Some(f.data_dir.identity()?.id)).collect();
     let addresses: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
-    let is_inside =
-        |host: &Host| ids_on_disks.contains(&host.id) || addresses.contains(&host.peer_endpoint());
+    let is_inside = |host: &Host| {
+        facts.values().any(|it| it.is_node_of(host)) || addresses.contains(&host.peer_endpoint())
+    };
     previous_hosts(facts, |host| !is_inside(host))
 }
 
@@ -159,9 +158,12 @@ fn previous_hosts(facts: &AllFacts, filter: impl Fn(&Host) -> bool) -> Vec<LostM
         copies.flat_map(|facts| hosts::hosts_from_saved_copy(&facts.installed.inventory));
     let lost = saved_hosts.filter(filter).map(|host| {
         let others = [&*host.peer_endpoint(), &host.client_endpoint()];
-        (host.id, LostMember::new(&host.name, &host.http_endpoint(), others))
+        (
+            (host.name.clone(), host.peer_endpoint()),
+            LostMember::new(&host.name, &host.http_endpoint(), others),
+        )
     });
-    lost.collect::<BTreeMap<u32, LostMember>>().into_values().collect()
+    lost.collect::<BTreeMap<_, LostMember>>().into_values().collect()
 }
 
 /// Tries to reach the `lost` members from all connected hosts and from this machine, and returns

@@ -13,13 +13,14 @@ mod on_host;
 pub mod restored;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::admin::Request;
 use api::format::{pluralize, sanitize_text};
 use api::users::{NodeUsers, UserList};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use paxos_host::protocol::Output;
+use tokio::time::Instant;
 
 use crate::error::{Error, Kind, Result};
 use crate::manage::admin::Rejection;

@@ -53,14 +53,15 @@ impl Addresses {
 /// Returns the addresses that the members use to reach each other, by node id. If no node is
 /// running, the addresses come from the copy of the inventory that the last `up` saved on the
 /// hosts.
-pub(super) fn known_addresses(
+pub(crate) fn known_addresses(
     live: Option<&Configuration>,
     facts: &AllFacts,
 ) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
         let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
             let hosts = hosts::hosts_from_saved_copy(&facts.installed.inventory);
-            hosts.iter().find(|host| host.id == *id).map(|host| (*id, Addresses::of(host)))
+            let own = hosts.iter().find(|host| facts.is_node_of(host));
+            own.map(|host| (*id, Addresses::of(host)))
         };
         return facts.iter().filter_map(from_saved_inventory).collect();
     };

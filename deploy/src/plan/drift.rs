@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use api::messages::{Message, Verb, message};
+use api::messages::{Command, Message, Verb, message};
 use api::status::{Configuration, MemberRole};
 use hosts::{Host, Inventory};
 use monitoring::health::membership::{self, ListedHost, Replacement};
@@ -15,13 +15,28 @@ use crate::remote::diagnosis;
 /// Returns notes about hosts that differ from the inventory: a different membership, missing backup
 /// environment variables, or problems with files and directories.
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
-    let mut notes = match newest_configuration(facts) {
-        Some(live) => notes_from_log(inventory, facts, live),
-        None => notes_from_disks(inventory, facts),
-    };
+    let mut notes = membership_notes(inventory, facts);
     notes.extend(super::backups::note(inventory, facts));
     notes.extend(warnings(inventory, facts));
     notes
+}
+
+/// Returns a note for each difference between the inventory's hosts and the members.
+pub(crate) fn membership_notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
+    match newest_configuration(facts) {
+        Some(live) => notes_from_log(inventory, facts, live),
+        None => notes_from_disks(inventory, facts),
+    }
+}
+
+/// Returns whether a member other than `except` is missing from the inventory. The hosts then keep
+/// their copies of the previous inventory, which have the ssh login of that member.
+pub(super) fn has_unlisted_members(
+    inventory: &Inventory,
+    live: &Configuration,
+    except: Option<u32>,
+) -> bool {
+    live.members.iter().any(|it| Some(it.id) != except && inventory.host_by_id(it.id).is_none())
 }
 
 /// Returns a note for each host whose installation was modified or whose directories have a
@@ -112,8 +127,9 @@ fn notes_from_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
             Membership::Newcomer => Some(
                 message!(
                     "according to the files on the hosts, {name} (id {id}) was never a member: \
-                     start the other nodes, then add it with ",
-                    Verb::MemberAdd.with(name)
+                     once the other nodes run, ",
+                    Command::from(Verb::Up),
+                    " adds it"
                 )
                 .about(name),
             ),

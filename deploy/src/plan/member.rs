@@ -7,6 +7,7 @@
 //! - *Only unsafe changes are rejected.* A learner may always be added while there is a leader. A
 //!   voter may be removed once a quorum of the other voters has caught up.
 
+pub mod listed;
 mod rebuild;
 mod replace;
 
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use api::messages::{Command, Message, Verb, message};
-use api::status::{Configuration, NodeStatus};
+use api::status::{Configuration, Member, NodeStatus};
 use hosts::Host;
 use serde::Serialize;
 
@@ -28,13 +29,15 @@ use super::preconditions::{
 };
 use super::up::{Cluster, host_plan, needs_inventory_copy};
 use super::{
-    DesiredState, Goal, HostPlan, Membership, Plan, Quorum, Step, drift, membership_of, operators,
+    DesiredState, Goal, HostPlan, Membership, Plan, Quorum, Step, Transition, drift, membership_of,
+    operators,
 };
 use crate::artifacts::render;
-use crate::digest;
+use crate::discovery::differences::Values;
 use crate::discovery::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::error::{Error, Kind, Result};
 use crate::plan::guard;
+use crate::{digest, layout};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Change {
@@ -103,10 +106,9 @@ impl<'a> MembershipPlanner<'a> {
     fn host(&self, name: &str) -> Result<&'a Host> {
         let inventory = self.desired.inventory;
         inventory.host(name).ok_or_else(|| {
-            let id = free_id(inventory, self.facts);
             let cause = format!("{} has no [[host]] named {name}", inventory.origin);
             self.error(Kind::Usage, name, cause).hint(format!(
-                "add these lines to the inventory, record the host's ssh key with `paxosctl check --trust -n {name}`, then run the command again:\n\n[[host]]\nname = \"{name}\"\nid = {id}                        # never used before\naddress = \"ADDRESS OF {name}\"   # for ssh\nrole = \"voter\"                # or \"learner\""
+                "add these lines to the inventory, record the host's ssh key with `paxosctl check --trust -n {name}`, then run the command again:\n\n[[host]]\nname = \"{name}\"\naddress = \"ADDRESS OF {name}\"   # for ssh\nrole = \"voter\"                # or \"learner\""
             ))
         })
     }
@@ -358,7 +360,7 @@ impl<'a> MembershipPlanner<'a> {
                      -- 'rm {data_dir}/{}'`, then run the command again",
                     // Put the file name in the command only if it is valid. It comes from the host
                     // and could point into another directory.
-                    if crate::layout::is_restore_file(backup) { backup } else { "FILE" }
+                    if layout::is_restore_file(backup) { backup } else { "FILE" }
                 ),
             ),
             (Data::Blank, _) if is_member => (
@@ -371,6 +373,13 @@ impl<'a> MembershipPlanner<'a> {
             (Data::Identity(identity), _) if identity.id != id => {
                 let is_ours = identity.cluster_uuid == *uuid;
                 let hint = match self.live.member(identity.id).filter(|_| is_ours) {
+                    // An interrupted command formatted this disk, and another host took its id.
+                    Some(_)
+                        if !facts.installed.files.contains_key(layout::MEMBERS)
+                            && facts.settings.values.setting("name") == Some(name) =>
+                    {
+                        move_data_away_hint(host)
+                    }
                     Some(previous) => format!(
                         "this data belongs to {0}, a member of this cluster: {OTHER_DIR_HINT}. To \
                          replace {0} with the new node, first run `paxosctl member remove {0}`",
@@ -446,8 +455,8 @@ impl<'a> MembershipPlanner<'a> {
         })
     }
 
-    /// Returns the notes for a membership change. `leaves` is the member being removed.
-    fn notes(&self, leaves: Option<&DepartingMember>) -> Vec<Message> {
+    /// Returns the notes about `leaves`, the member being removed.
+    fn departure_notes(&self, leaves: Option<&DepartingMember>) -> Vec<Message> {
         let mut notes = Vec::new();
         if let Some(departing) = leaves {
             if departing.is_voter && departing.id == self.leader.id {
@@ -457,9 +466,20 @@ impl<'a> MembershipPlanner<'a> {
             }
             notes.extend(self.missed_removal_warning(departing).map(Message::from));
         }
-        notes.extend(drift::warnings(self.desired.inventory, self.facts));
-        notes.extend(super::backups::note(self.desired.inventory, self.facts));
         notes
+    }
+
+    /// Returns the members before and after a plan with these `hosts`, for the hosts' history.
+    fn transition(&self, hosts: &[HostPlan], leaves: Option<&DepartingMember>) -> Transition {
+        let entry = |member: &'a Member| (&member.name, member.peer.clone());
+        let stays = |member: &&Member| leaves.is_none_or(|it| it.id != member.id);
+        let joining = hosts.iter().filter(|plan| plan.steps.contains(&Step::AddLearner));
+        let joining = joining.filter_map(|plan| self.desired.inventory.host_by_id(plan.id));
+        let after = self.live.members.iter().filter(stays).map(entry);
+        Transition::new(
+            Values::of("member", self.live.members.iter().map(entry)),
+            Values::of("member", after.chain(joining.map(|it| (&it.name, it.peer_endpoint())))),
+        )
     }
 
     /// Combines the per-host steps in `hosts` into a plan that also lists the voters before and
@@ -479,18 +499,28 @@ impl<'a> MembershipPlanner<'a> {
                 voters.insert(host.id, host.name.clone());
             }
         }
-        let notes = self.notes(leaves.as_ref());
-        // Copy the inventory to all members, so that the only copy is not on a single machine.
+        let mut notes = self.departure_notes(leaves.as_ref());
+        notes.extend(drift::warnings(inventory, self.facts));
+        notes.extend(super::backups::note(inventory, self.facts));
+        let transition = self.transition(&hosts, leaves.as_ref());
+        let keeps_copies =
+            drift::has_unlisted_members(inventory, self.live, leaves.as_ref().map(|it| it.id));
         for host in &inventory.hosts {
-            if let Some(facts) = self.facts.get(&host.id)
-                && !facts.installed.files.is_empty()
-                && needs_inventory_copy(inventory, host, facts).unwrap_or(true)
-                && membership_of(host.id, self.facts) == Membership::Member
-                && hosts.iter().all(|plan| plan.id != host.id)
+            let Some(facts) = self.facts.get(&host.id) else { continue };
+            if facts.installed.files.is_empty()
+                || membership_of(host.id, self.facts) != Membership::Member
+                || hosts.iter().any(|plan| plan.id == host.id)
             {
-                let untouched = HostPlan::untouched(host, facts);
-                hosts.push(HostPlan { steps: vec![Step::CopyInventory], ..untouched });
+                continue;
             }
+            let mut plan =
+                HostPlan { transition: transition.clone(), ..HostPlan::untouched(host, facts) };
+            operators::record_transition(&mut plan, self.facts);
+            // Copy the inventory to all members, so that the only copy is not on a single machine.
+            if !keeps_copies && needs_inventory_copy(inventory, host, facts).unwrap_or(true) {
+                plan.steps.push(Step::CopyInventory);
+            }
+            hosts.extend((!plan.steps.is_empty()).then_some(plan));
         }
         Plan {
             cluster_uuid: self.leader.cluster_uuid.clone(),

@@ -25,7 +25,7 @@ pub(super) fn has_members(facts: &AllFacts) -> bool {
 
 /// Returns whether the cluster has ever started. Until then, all hosts in the inventory count as
 /// members.
-pub(super) fn has_started(facts: &AllFacts) -> bool {
+pub(crate) fn has_started(facts: &AllFacts) -> bool {
     has_members(facts) || facts.values().any(|facts| facts.process.is_some())
 }
 

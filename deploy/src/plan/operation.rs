@@ -3,15 +3,17 @@
 //! rejects the draft or adds its risks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use hosts::Host;
+use hosts::{Host, Inventory};
 use paxos_host::protocol::Machine;
 
 use super::cluster_settings::{self, ClusterSettings};
 use super::encryption::{self, Encryption};
+use super::member::listed;
 use super::replaced_data::{self, Source};
 use super::up::up_with;
-use super::{DesiredState, Goal, Plan, Quorum, Risk, lost_cluster, member, service};
+use super::{DesiredState, Goal, Plan, Quorum, Risk, Step, lost_cluster, member, service};
 use crate::artifacts::backup_file::BackupFile;
 use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Kind, Result};
@@ -27,6 +29,8 @@ pub enum Operation<'a> {
     Reload,
     /// The last stage of `up` for a cluster that moves to TLS: the nodes reject plaintext.
     RequireTls,
+    /// The stage of `up` that applies the inventory's users.
+    Users,
     /// `up --new-ca`, for the automatic CA.
     ReplaceCa,
     /// `up --finish`.
@@ -64,8 +68,20 @@ pub enum MemberChange<'a> {
     Promote(&'a str),
     Rebuild(&'a str),
     Remove(&'a str),
-    Replace { old: &'a str, new: &'a str },
+    Replace {
+        old: &'a str,
+        new: &'a str,
+    },
     Settings(ClusterSettings),
+    /// One of the changes with which `up` follows the inventory.
+    Listed(listed::Edit),
+}
+
+/// A shell command that `restart --run` runs on each host before it restarts.
+#[derive(Clone, Copy, Debug)]
+pub struct Patch<'a> {
+    pub line: &'a str,
+    pub timeout: Duration,
 }
 
 /// The stages, in execution order. Nodes come first so that the cluster never waits for a gateway.
@@ -105,6 +121,9 @@ pub struct Request<'a> {
     /// For a rollback without a selection: the release that the nodes end up with. Only services
     /// that would return to this release are rolled back. The driver sets it.
     pub nodes_release: Option<String>,
+    /// The client and HTTP addresses that the members have before the operation. The driver sets them.
+    pub member_addresses: Vec<String>,
+    pub patch: Option<Patch<'a>>,
 }
 
 impl Operation<'_> {
@@ -122,14 +141,45 @@ impl Operation<'_> {
             Up { .. } | Start | Restart | RollBack | Member(_) | Restore { .. } | Skip { .. } => {
                 true
             }
-            Reload | RequireTls | ReplaceCa | Finish | Reboot { .. } | Stop { .. } | Destroy => {
-                false
-            }
+            Reload
+            | RequireTls
+            | Users
+            | ReplaceCa
+            | Finish
+            | Reboot { .. }
+            | Stop { .. }
+            | Destroy => false,
         }
     }
 }
 
 impl<'a> Request<'a> {
+    /// Returns a request for all hosts, without options.
+    pub fn new(operation: Operation<'a>, desired: DesiredState<'a>, operator: String) -> Self {
+        Request {
+            operation,
+            desired,
+            selected: desired.inventory.all_hosts().collect(),
+            has_selection: false,
+            named_hosts: &[],
+            operator,
+            is_recorded: false,
+            is_dry_run: false,
+            nodes_release: None,
+            member_addresses: Vec::new(),
+            patch: None,
+        }
+    }
+
+    /// Returns this request for a copy of its inventory in which the nodes have other ids.
+    pub fn with_ids_of(mut self, inventory: &'a Inventory) -> Self {
+        self.desired.inventory = inventory;
+        for host in self.selected.iter_mut().filter(|host| host.is_node()) {
+            *host = inventory.host(&host.name).expect("the copy has the same hosts");
+        }
+        self
+    }
+
     pub fn selected_nodes(&self) -> Vec<&'a Host> {
         self.selected.iter().copied().filter(|host| host.is_node()).collect()
     }
@@ -171,16 +221,30 @@ impl<'a> Request<'a> {
             ReplaceCa | Member(_) | Restore { .. } => !self.is_dry_run,
             // A gateway's machine belongs to the applications that run on it.
             Reboot { .. } => self.has_selection,
-            RequireTls | Finish | Skip { .. } => false,
+            RequireTls | Users | Finish | Skip { .. } => false,
         }
     }
 
     /// Computes the draft plan for a host group. `facts` has the current state of each host in the
     /// group, except for nodes that could not be read.
     pub fn draft(&self, group: Group<'_>, facts: &AllFacts) -> Result<Plan> {
-        if let Group::Service(host) = group {
-            return service::plan(self, host, facts);
+        let mut plan = match group {
+            Group::Service(host) => service::plan(self, host, facts)?,
+            Group::Nodes => self.draft_for_nodes(facts)?,
+        };
+        if let Some(Patch { line, timeout }) = self.patch {
+            let command =
+                Step::RunCommand { line: line.to_owned(), seconds: timeout.as_secs().max(1) };
+            for host in &mut plan.hosts {
+                if host.restarts() || host.reboots() || host.steps.contains(&Step::Start) {
+                    host.steps.push(command.clone());
+                }
+            }
         }
+        Ok(plan)
+    }
+
+    fn draft_for_nodes(&self, facts: &AllFacts) -> Result<Plan> {
         let (desired, inventory) = (&self.desired, self.desired.inventory);
         let nodes = &self.selected_nodes();
         match self.operation {
@@ -204,6 +268,7 @@ impl<'a> Request<'a> {
                 plan.limit_to_reloads(facts)?;
                 Ok(Plan { notes: Vec::new(), ..plan })
             }
+            Operation::Users => unreachable!("`users::plan` needs more than the facts"),
             Operation::ReplaceCa => encryption::replace_ca(inventory, facts),
             Operation::Finish => super::finish(desired, facts),
             Operation::Start => super::start(inventory, nodes, facts),
@@ -223,6 +288,7 @@ impl<'a> Request<'a> {
                 MemberChange::Rebuild(name) => member::rebuild(desired, facts, name),
                 MemberChange::Remove(name) => member::remove(desired, facts, name),
                 MemberChange::Replace { old, new } => member::replace(desired, facts, old, new),
+                MemberChange::Listed(edit) => edit.plan(desired, facts),
                 MemberChange::Settings(new) => cluster_settings::change(desired, facts, new),
             },
             Operation::Restore { file, set_aside, .. } => {
@@ -262,6 +328,10 @@ impl<'a> Request<'a> {
         };
         plan.risks.extend(further_risks);
         plan.compare_versions(facts);
+        if let (Group::Nodes, Operation::Member(MemberChange::Listed(_))) = (group, self.operation)
+        {
+            plan.risks.extend(listed::risks(&plan, inventory, &self.operator, facts));
+        }
         if let Operation::Restore { is_drill: false, .. } = self.operation {
             plan.risks.extend(encryption::lost_ca_risk(inventory, &plan));
         }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::rule;
 use serde::Serialize;
 
 use super::{HostPlan, Plan, Step};
@@ -34,6 +35,10 @@ pub struct UndoneChange {
 }
 
 impl Transition {
+    pub(super) fn new(existing: Values, wanted: Values) -> Transition {
+        Transition { existing, wanted }
+    }
+
     pub fn differences(&self) -> BTreeSet<Difference> {
         self.existing.diff(&self.wanted)
     }
@@ -83,6 +88,11 @@ fn record(plan: &mut HostPlan, existing: Values, wanted: Values, facts: &AllFact
     if existing.is_same_node(&wanted) {
         plan.transition = Transition { existing, wanted };
     }
+    record_transition(plan, facts);
+}
+
+/// Adds the step that records the plan's transition in the host's history, if it changes anything.
+pub(super) fn record_transition(plan: &mut HostPlan, facts: &AllFacts) {
     if !plan.transition.differences().is_empty() {
         plan.history = facts[&plan.id].installed.history.clone();
         plan.steps.push(Step::Record);
@@ -101,7 +111,7 @@ impl Plan {
             for (author, difference) in
                 host_facts.installed.history.reverted_differences(existing, wanted)
             {
-                if author.who != operator {
+                if rule!(StaleInventoryIsARisk, author.who != operator) {
                     undone.entry(author).or_default().insert(difference.clone());
                 }
             }
@@ -113,13 +123,15 @@ impl Plan {
         self.undone = undone.iter().map(describe).collect();
     }
 
-    /// Returns each setting change once, with all the hosts it applies to. Release changes are
-    /// omitted because the steps show them.
+    /// Returns each setting change once, with all the hosts it applies to. Changes of the
+    /// release, members and users are omitted, because the steps show them.
     pub fn named_changes(&self) -> Vec<NamedChanges> {
         let mut hosts_of: BTreeMap<Difference, Vec<String>> = BTreeMap::new();
         for host in &self.hosts {
             let all = host.transition.differences();
-            for difference in all.iter().filter(|it| !matches!(it.key, Key::Release | Key::Agent)) {
+            for difference in
+                all.iter().filter(|it| !matches!(it.key, Key::Release | Key::Agent | Key::Other(_)))
+            {
                 hosts_of.entry(difference.clone()).or_default().push(host.name.clone());
             }
         }
@@ -137,7 +149,8 @@ impl Plan {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
             let shown_changes =
                 shown_host.map(|it| it.transition.differences()).unwrap_or_default();
-            host.transition.differences().is_subset(&shown_changes)
+            let mut changes = host.transition.differences().into_iter();
+            changes.all(|it| matches!(it.key, Key::Other(_)) || shown_changes.contains(&it))
         };
         !self.hosts.iter().all(has_only_shown_changes)
     }

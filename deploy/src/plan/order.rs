@@ -44,6 +44,7 @@ execution_order! {
     Step::WriteInitialMembers,
     Step::WriteCurrentMembers,
     // Running nodes restart only after the other nodes are up.
+    Step::RunCommand { .. },
     Step::Start,
     Step::ChangeAddresses { .. },
     Step::WaitHealthy,
@@ -62,6 +63,9 @@ execution_order! {
     Step::ChangeSettings(_),
     Step::RaiseStoreVersion { .. },
     Step::AwaitSnapshots { .. },
+    Step::DeclareUsers { is_final: false, .. },
+    Step::ChangeUser { .. },
+    Step::DeclareUsers { is_final: true, .. },
     // The remaining steps are not needed for a healthy cluster.
     Step::CopyInventory,
     Step::TryBackup,

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 
 use hosts::Inventory;
 use paxos_host::protocol::Volume;
+use rules::rule;
 use serde::Serialize;
 
 use super::{Goal, HostPlan, Membership, Plan, Step, UndoneChange, encryption, membership_of};
@@ -31,6 +32,7 @@ pub enum RiskKind {
     MissingData,
     NoBackups,
     OtherCluster,
+    RemoveMember,
     RevokedAccess,
     UndoOthers,
     UndoRollback,
@@ -50,6 +52,7 @@ config::words!(RiskKind {
     MissingData = "missing-data",
     NoBackups = "no-backups",
     OtherCluster = "other-cluster",
+    RemoveMember = "remove-member",
     RevokedAccess = "revoked-access",
     UndoOthers = "undo-others",
     UndoRollback = "undo-rollback",
@@ -109,7 +112,7 @@ impl Plan {
         // Starting a deliberately stopped node is not a risk for `start`, which exists to do that,
         // or for a `member` command, which names its node explicitly.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
-            risks.extend(self.stopped_nodes_risk(facts, named));
+            risks.extend(rule!(HeldNodeIsARisk, self.stopped_nodes_risk(facts, named)));
         }
         self.risks = risks.into_iter().collect();
     }
@@ -141,7 +144,7 @@ impl Plan {
     }
 }
 
-fn undone_change_risk(UndoneChange { author, changes }: &UndoneChange) -> Risk {
+pub(super) fn undone_change_risk(UndoneChange { author, changes }: &UndoneChange) -> Risk {
     let Author { who, when } = author;
     RiskKind::UndoOthers.risk(
         format!("undoes what {who} changed at {when}: {}", changes.join(", ")),

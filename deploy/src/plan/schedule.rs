@@ -28,6 +28,13 @@ fn serialize_host_names<S: Serializer>(
     serializer.collect_seq(hosts.iter().map(|host| &host.name))
 }
 
+/// Puts the operator's command, if any, before a restart or reboot. It runs once per machine.
+fn with_command(restart: ScheduledStep<'_>) -> impl Iterator<Item = ScheduledStep<'_>> {
+    let host = restart.hosts[0];
+    let command = host.steps.iter().find(|step| matches!(step, Step::RunCommand { .. }));
+    command.map(|step| ScheduledStep { step, hosts: vec![host] }).into_iter().chain([restart])
+}
+
 impl Plan {
     /// Returns all steps in execution order.
     /// Hosts run identical steps together, but restart one at a time.
@@ -57,6 +64,9 @@ impl Plan {
             } else if let Step::Reboot { .. } = step {
                 restarts_index = schedule.len();
                 restarts.push(ScheduledStep { step, hosts });
+            } else if let Step::RunCommand { .. } = step {
+                let down = hosts.into_iter().filter(|host| !host.restarts() && !host.reboots());
+                schedule.extend(down.map(|host| ScheduledStep { step, hosts: vec![host] }));
             } else {
                 schedule.push(ScheduledStep { step, hosts });
             }
@@ -75,7 +85,8 @@ impl Plan {
                 it.hosts[0].id,
             )
         });
-        schedule.splice(restarts_index..restarts_index, restarts);
+        schedule
+            .splice(restarts_index..restarts_index, restarts.into_iter().flat_map(with_command));
         schedule
     }
 

@@ -97,7 +97,9 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all_facts: &AllFacts) -> 
             }
             Goal::Stopped
         }
-        Operation::RequireTls | Operation::Finish | Operation::Skip { .. } => Goal::Inventory,
+        Operation::RequireTls | Operation::Users | Operation::Finish | Operation::Skip { .. } => {
+            Goal::Inventory
+        }
     };
     let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
     let name = &host.name;
@@ -336,7 +338,7 @@ pub(super) fn risks(
 }
 
 /// Returns whether the service is configured with node addresses, none of which is in the
-/// inventory. This can happen if the inventory was copied from another cluster and still lists that
+/// inventory or belongs to its members. This can happen if the inventory was copied from another cluster and still lists that
 /// cluster's services.
 fn serves_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
     let node_addresses = match (&facts.service_status, request.operation) {
@@ -351,7 +353,9 @@ fn serves_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
         node_addresses.contains(&it.client_endpoint())
             || node_addresses.contains(&it.http_endpoint())
     };
-    !node_addresses.is_empty() && !request.desired.inventory.hosts.iter().any(is_used_by_service)
+    !node_addresses.is_empty()
+        && !node_addresses.iter().any(|address| request.member_addresses.contains(address))
+        && !request.desired.inventory.hosts.iter().any(is_used_by_service)
 }
 
 impl Plan {

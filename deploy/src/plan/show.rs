@@ -81,7 +81,8 @@ impl Plan {
                     ),
                     Step::Format => (Sign::Add, self.describe_installation(host)),
                     Step::Deploy { .. } | Step::Start if is_new => continue,
-                    Step::Record if host.steps.len() > 1 => continue,
+                    Step::Record if host.steps.len() > 1 || self.change.is_some() => continue,
+                    Step::DeclareUsers { .. } => continue,
                     _ if step.is_routine() && !has_only_routine(host) => continue,
                     _ => (description.sign, description.text),
                 };
@@ -178,6 +179,10 @@ impl Plan {
         if let Some(change) = &self.change {
             return change.summary(self.is_empty());
         }
+        if self.goal == Goal::Users {
+            let count = self.hosts.last().map_or(0, |users| users.steps.len());
+            return format!("Plan: {} to change.", pluralize(count, "user"));
+        }
         if self.is_empty() && self.keeps_plaintext {
             return "No changes before the last stage, which rejects clients without TLS."
                 .to_owned();
@@ -198,7 +203,7 @@ impl Plan {
                     "The hosts of all members match the inventory"
                 }
                 Goal::Inventory if self.has_services => "The nodes match the inventory",
-                Goal::Inventory => "The hosts match the inventory",
+                Goal::Inventory | Goal::Users => "The hosts match the inventory",
             };
             return format!("No changes. {why}.");
         }

@@ -3,6 +3,7 @@
 
 use api::crash::Position;
 use api::format::size;
+use api::users::Edit;
 use hosts::Role;
 use paxos_host::protocol::Boot;
 use serde::Serialize;
@@ -10,6 +11,7 @@ use serde::Serialize;
 use super::addresses::{self, Addresses};
 use super::new_settings::ClusterSettings;
 use crate::artifacts::backup_file::BackupFile;
+use crate::discovery::facts::DeclaredUsers;
 
 /// One action on one host, or on the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -63,6 +65,8 @@ pub enum Step {
     WriteInitialMembers,
     /// Write the current membership to `members.toml`, for a node that joins a running cluster.
     WriteCurrentMembers,
+    /// Run the operator's command, right before the host's start, restart or reboot.
+    RunCommand { line: String, seconds: u64 },
     /// Start a node that is down.
     Start,
     /// Change a member's addresses in the replicated log from `from` to `now`, the addresses at
@@ -98,6 +102,20 @@ pub enum Step {
     RaiseStoreVersion { from: u32, to: u32 },
     /// Wait until both snapshots that the node keeps on disk have this store version.
     AwaitSnapshots { store_version: u32 },
+    /// Record on the host which users the inventory declares. A new user is recorded before it
+    /// exists, and one that has left is forgotten only once the record `is_final`.
+    DeclareUsers {
+        #[serde(skip)]
+        users: DeclaredUsers,
+        is_final: bool,
+    },
+    /// Apply these edits to a user. `effect` describes them without any secret.
+    ChangeUser {
+        name: String,
+        effect: String,
+        #[serde(skip)]
+        edits: Vec<Edit>,
+    },
     /// Copy the current inventory to the host.
     CopyInventory,
     /// Send a test backup with the new settings from the first host that has this step. If it
@@ -329,6 +347,20 @@ impl Step {
                 "wait for new snapshots",
                 &format!("wait until both snapshots have store version {store_version}"),
             ),
+            Step::RunCommand { line, .. } => {
+                describe(Update, "run the command on one host", &format!("run {line:?}"))
+            }
+            Step::DeclareUsers { .. } => {
+                describe(Update, "record the declared users", "record the declared users")
+            }
+            Step::ChangeUser { name, effect, edits } => {
+                let sign = match edits[0] {
+                    Edit::Add { .. } => Add,
+                    Edit::Remove => Remove,
+                    _ => Update,
+                };
+                describe(sign, "change the users", &format!("{name}: {effect}"))
+            }
             Step::CopyInventory => describe(
                 Update,
                 "copy the inventory to the hosts",
@@ -373,6 +405,7 @@ impl Step {
                     | Step::Confirm
                     | Step::CatchUp
                     | Step::AwaitRemoval
+                    | Step::DeclareUsers { .. }
                     | Step::CopyInventory
                     | Step::BeginWipe
             )

@@ -75,6 +75,11 @@ pub(super) fn up_with(
             );
             plan.notes.push(note.about(name));
         }
+        if live.is_some_and(|live| drift::has_unlisted_members(inventory, live, None))
+            && host_facts.installed.files.contains_key(layout::INVENTORY)
+        {
+            host_plan.steps.retain(|step| *step != Step::CopyInventory);
+        }
         operators::record_change(&mut host_plan, facts);
         backups::add_test(&mut host_plan);
         let restarts = host_plan.restarts();

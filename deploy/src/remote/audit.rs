@@ -2,6 +2,7 @@
 //! line when it starts and another when it finishes. Commands that do not take the operator lock
 //! append only the second line. Most arguments are omitted, because they could contain secrets.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use api::format::{parse_sanitized, sanitize_text};
@@ -94,6 +95,11 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
 
 /// Returns who is running this command: the variable `PAXOS_OPERATOR`, or else `USER@MACHINE`.
 pub fn operator() -> String {
+    static OPERATOR: LazyLock<String> = LazyLock::new(find_operator);
+    OPERATOR.clone()
+}
+
+fn find_operator() -> String {
     let env_var = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty());
     if let Some(name) = env_var("PAXOS_OPERATOR") {
         return sanitize_text(&format!("{:.100}", name.trim()));

@@ -91,6 +91,14 @@ impl Fleet {
         self.members.first().filter(|member| !member.host.is_node())
     }
 
+    pub(crate) fn take_ids_of(&mut self, inventory: &hosts::Inventory) {
+        for member in &mut self.members {
+            if let Some(host) = inventory.host(&member.host.name) {
+                member.host = Arc::new(host.clone());
+            }
+        }
+    }
+
     pub fn member(&self, id: u32) -> Option<&Member> {
         self.members.iter().find(|member| member.host.id == id)
     }

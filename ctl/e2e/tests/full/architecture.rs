@@ -44,7 +44,11 @@ const CRATES: [(&str, &str, &[&str]); 29] = [
     ("ctl/bench", "bench", &["workload", "redis-client"]),
     ("hosts/lab", "lab", &["hosts", "config"]),
     ("config/test-support", "test-support", &[]),
-    ("deploy", "deploy", &["api", "hosts", "config", "certificate", "monitoring", "paxos-host"]),
+    (
+        "deploy",
+        "deploy",
+        &["rules", "api", "hosts", "config", "certificate", "monitoring", "paxos-host"],
+    ),
     ("node/service", "service", &["api", "gateway", "config", "certificate", "monitoring"]),
     ("deploy/host", "paxos-host", &["api", "config"]),
     (

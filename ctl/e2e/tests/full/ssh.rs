@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use deploy::Kind;
-use deploy::execute::under_lock;
+use deploy::execute::locking::Locking;
 use deploy::progress::Progress;
 use deploy::protocol::{
     Exec, Output, PutTarget, ReadClock, ReadLogs, TakeLock, TextFile, WriteFile,
@@ -207,9 +207,16 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     let (begin, end, path) = (say("begin"), say("end"), waits.display());
     let line = format!("{begin}; until [ -e {path} ]; do sleep 0.05; done; {end}");
     let silent = Progress::new(|_| ());
-    let first = under_lock(&inventory, &killed, "first", &silent, async |fleet: &Fleet| {
-        exec(&fleet.members[0].session, &line, 120).await
-    });
+    let locking = |command| Locking {
+        inventory: &inventory,
+        operator: "ann",
+        command,
+        deadline: None,
+        progress: &silent,
+    };
+    let (first, second_command) = (locking("first"), locking("second"));
+    let first = first
+        .run_now(&killed, async |fleet: &Fleet| exec(&fleet.members[0].session, &line, 120).await);
     // `select!` drops the first command as soon as its request has started.
     tokio::select! {
         _ = first => panic!("the request ended too early"),
@@ -226,7 +233,7 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
         let late = WriteFile { file: TextFile::Wiping, text: Some(String::new()) };
         Ok(killed.members[0].session.call("change the host", late).await.unwrap_err())
     };
-    let (_, error) = under_lock(&inventory, &next, "second", &silent, second).await.unwrap();
+    let (_, error) = second_command.run_now(&next, second).await.unwrap();
     assert_eq!(error.kind, Kind::Lock);
     assert_eq!(fs::read_to_string(&trace).unwrap(), "begin\nend\nsecond\n");
 }

@@ -8,7 +8,7 @@ use hosts::{Host, Inventory, SshAddress};
 use serde_json::Value;
 
 use super::Args;
-use crate::apply::{self, Change, apply};
+use crate::apply::{self, Dialog, apply};
 use crate::cluster;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
@@ -45,10 +45,9 @@ pub(super) async fn run(
     let alone = Inventory { hosts: vec![host], services: Vec::new(), ..inventory.clone() };
     let (host, desired) = (&alone.hosts[0], DesiredState::without_release(&alone));
     let request = apply::request(context, Operation::Destroy, desired, vec![host]);
-    let fleet = apply::connect_nodes(context, &request).await;
-    let applied =
-        apply(context, &request, &fleet, &args.lock, "destroy --removed", &Wipe { args, host })
-            .await?;
+    let fleet = cluster::connect_all(context, &alone).await;
+    let options = apply::options(context, &alone, &args.lock, "destroy --removed");
+    let applied = apply(context, &request, &fleet, options, &Wipe { args, host }).await?;
     applied.report(context, Verb::Destroy.with("--removed"), Value::Null);
     applied.into_result()
 }
@@ -77,13 +76,14 @@ async fn removed_member_id(host: &Host, inventory: &Inventory, context: &Context
     if leader.cluster_uuid.replace('-', "") != identity.cluster_uuid.replace('-', "") {
         return refuse("it belongs to another cluster".to_owned());
     }
-    if leader.configuration.member(id).is_some() || inventory.host_by_id(id).is_some() {
+    let is_listed = inventory.hosts.iter().any(|host| host.declared_id == Some(id));
+    if leader.configuration.member(id).is_some() || is_listed {
         return refuse(format!("its id {id} is still a member, or still in the inventory"));
     }
     Ok(id)
 }
 
-impl Change for Wipe<'_> {
+impl Dialog for Wipe<'_> {
     fn confirm(&self, context: &Context, plan: &Plan, _: &AllFacts) -> Result<()> {
         if self.args.yes_destroy.as_ref() == Some(&plan.cluster) {
             return Ok(());

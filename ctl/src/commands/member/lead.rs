@@ -28,7 +28,7 @@ pub struct Args {
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let action = "transfer leadership";
     let inventory = cluster::load_inventory_quietly(context)?;
-    let fleet = cluster::connect_all(context, &inventory).await;
+    let (inventory, fleet) = cluster::connect_and_identify(context, &inventory).await;
     let (facts, _) = deploy::discovery::facts::survey(&fleet).await;
     context.ui.warn_all(deploy::plan::warnings(&inventory, &facts));
     let cluster = cluster_state::read(&fleet).await;

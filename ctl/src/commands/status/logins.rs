@@ -22,9 +22,9 @@ type Login = Result<Member, (Instant, Failure)>;
 
 /// The ssh connections to the hosts. Each one is opened on first use.
 pub(super) struct Logins {
-    pub(super) inventory: Inventory,
-    /// Keyed by host id.
-    members: Mutex<BTreeMap<u32, Login>>,
+    inventory: Inventory,
+    /// Keyed by host name.
+    members: Mutex<BTreeMap<String, Login>>,
 }
 
 /// Returns a function that reads a node's status over ssh. If a session stops responding, the next
@@ -33,9 +33,9 @@ pub(super) fn ssh_fallback(logins: Arc<Logins>) -> Fallback {
     Arc::new(move |target: Target| {
         let logins = logins.clone();
         Box::pin(async move {
-            let read = cluster_state::status_over_ssh(&logins.member(target.id).await?).await;
+            let read = cluster_state::status_over_ssh(&logins.member(&target.node).await?).await;
             if matches!(read, Err(Failure::NoResponse(_))) {
-                logins.members.lock().await.remove(&target.id);
+                logins.members.lock().await.remove(&target.node);
             }
             read
         })
@@ -68,23 +68,24 @@ pub(super) async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member,
 impl Logins {
     /// Starts with the connections that `fleet` already has.
     pub(super) fn new(inventory: &Inventory, fleet: &Fleet) -> Logins {
-        let members = fleet.members.iter().map(|member| (member.host.id, Ok(member.clone())));
+        let members =
+            fleet.members.iter().map(|member| (member.host.name.clone(), Ok(member.clone())));
         Logins { inventory: inventory.clone(), members: Mutex::new(members.collect()) }
     }
 
     /// Returns the connection to a host, logging in if necessary. A recent failure is not retried.
-    pub(super) async fn member(&self, id: u32) -> Result<Member, Failure> {
-        match self.members.lock().await.get(&id) {
+    pub(super) async fn member(&self, name: &str) -> Result<Member, Failure> {
+        match self.members.lock().await.get(name) {
             Some(Ok(member)) => return Ok(member.clone()),
             Some(Err((failed_at, failure))) if failed_at.elapsed() < SSH_RETRY_DELAY => {
                 return Err(failure.clone());
             }
             _ => {}
         }
-        let host = self.inventory.host_by_id(id).expect("each target is a host in the inventory");
+        let host = self.inventory.host(name).expect("each target is a host in the inventory");
         let connected =
             log_in(&self.inventory, host).await.map_err(|failure| (Instant::now(), failure));
-        self.members.lock().await.insert(id, connected.clone());
+        self.members.lock().await.insert(name.to_owned(), connected.clone());
         connected.map_err(|(_, failure)| failure)
     }
 }

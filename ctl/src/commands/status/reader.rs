@@ -1,5 +1,8 @@
 //! Observes a cluster for the health model: over HTTP where possible, and over ssh otherwise.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,7 +10,7 @@ use api::messages::{Command, Verb, message};
 use api::status::NodeStatus;
 use deploy::discovery::facts::{self, AllFacts, Facts};
 use deploy::discovery::start_failure::StartFailure;
-use deploy::discovery::unfinished;
+use deploy::discovery::{ids, unfinished};
 use deploy::plan::lost_cluster;
 use deploy::remote::diagnosis;
 use deploy::remote::fleet::Fleet;
@@ -31,7 +34,8 @@ const OUTPUT_MARGIN: Duration = Duration::from_millis(200);
 /// Polls all hosts concurrently. The ssh sessions to the nodes stay open between polls.
 pub struct StatusReader {
     targets: Vec<Target>,
-    expectations: Expectations,
+    /// The inventory with the ids that the last poll has found.
+    inventory: RefCell<Rc<Inventory>>,
     /// `None` if ssh is disabled.
     fallback: Option<Fallback>,
     logins: Arc<Logins>,
@@ -55,33 +59,57 @@ impl StatusReader {
         let routes = Routes::find(inventory, Port::Http).await;
         let target = |host: &Host| Target {
             node: host.name.clone(),
-            id: host.id,
+            id: Target::UNKNOWN_ID,
             host: host.address.clone(),
             http: routes.to(host),
         };
         let logins = Arc::new(Logins::new(inventory, fleet));
         StatusReader {
             targets: inventory.hosts.iter().map(target).collect(),
-            expectations: Expectations {
-                has_receivers: inventory.has_receivers(),
-                cluster: inventory.cluster.name.clone(),
-                max_lag_slots: inventory.guard.max_lag_slots,
-                voters: inventory.voters().map(|host| host.id).collect(),
-            },
+            inventory: RefCell::new(Rc::new(inventory.clone())),
             fallback: with_ssh.then(|| ssh_fallback(logins.clone())),
             logins,
             is_logged_in: fleet.members.len() == inventory.hosts.len(),
         }
     }
 
-    pub(super) fn inventory(&self) -> &Inventory {
-        &self.logins.inventory
+    pub fn inventory(&self) -> Rc<Inventory> {
+        self.inventory.borrow().clone()
+    }
+
+    fn expectations(&self) -> Expectations {
+        let inventory = self.inventory();
+        Expectations {
+            has_receivers: inventory.has_receivers(),
+            cluster: inventory.cluster.name.clone(),
+            max_lag_slots: inventory.guard.max_lag_slots,
+            voters: inventory.voters().map(|host| host.id).collect(),
+        }
     }
 
     /// Polls all nodes. Returns one result per host, in inventory order.
     pub async fn samples(&self) -> Vec<Sample> {
-        scrape::scrape_all(&self.targets, Deadlines::within(READ_TIMEOUT), self.fallback.clone())
-            .await
+        let limits = Deadlines::within(READ_TIMEOUT);
+        let samples = scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await;
+        self.identify(samples, &BTreeMap::new())
+    }
+
+    /// Determines the ids of the hosts from their nodes' `samples` and from the `facts` of some of
+    /// them, by name. Returns the samples with those ids.
+    fn identify(&self, mut samples: Vec<Sample>, facts: &BTreeMap<String, Facts>) -> Vec<Sample> {
+        let mut witnesses =
+            BTreeMap::from_iter(facts.iter().map(|(name, it)| (name.clone(), it.into())));
+        for Sample { target, outcome } in &samples {
+            witnesses.extend(outcome.iter().map(|it| (target.node.clone(), (&it.status).into())));
+        }
+        let mut inventory = Inventory::clone(&self.inventory());
+        ids::assign(&mut inventory, &witnesses);
+        for (sample, host) in samples.iter_mut().zip(&inventory.hosts) {
+            sample.target.id = host.id;
+            sample.outcome = sample.outcome.clone().and_then(|it| it.of(&sample.target));
+        }
+        self.inventory.replace(Rc::new(inventory));
+        samples
     }
 
     /// Polls all hosts once, with the timeout `within`, and returns the cluster's health.
@@ -97,31 +125,41 @@ impl StatusReader {
 
     pub(super) async fn read_services(&self, within: Duration) -> Vec<ServiceSample> {
         let with_ssh = self.fallback.is_some();
-        services::read(self.inventory(), with_ssh, within.saturating_sub(OUTPUT_MARGIN)).await
+        services::read(&self.inventory(), with_ssh, within.saturating_sub(OUTPUT_MARGIN)).await
     }
 
     pub(super) fn evaluate(&self, observations: &Observations) -> ClusterStatus {
         let mut observations = observations.clone();
-        let outdated = services::find_outdated(self.inventory(), &observations);
+        let outdated = services::find_outdated(&self.inventory(), &observations);
         observations.from_hosts.extend(outdated);
-        health::evaluate(&observations, &self.expectations)
+        health::evaluate(&observations, &self.expectations())
     }
 
     /// Polls the nodes, and looks for the causes of their problems on their hosts. The services
     /// are marked as not checked.
     pub(super) async fn observe_nodes(&self, within: Duration) -> Observations {
-        let (inventory, within) = (self.inventory(), within.saturating_sub(OUTPUT_MARGIN));
+        let within = within.saturating_sub(OUTPUT_MARGIN);
         let (mut limits, deadline) = (Deadlines::within(within), Instant::now() + within);
         if self.is_logged_in {
             limits.http = limits.http.min(services::HTTP_HEAD_START);
         }
-        let mut nodes = scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await;
+        let scraped = scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await;
+        let nodes = self.identify(scraped.clone(), &BTreeMap::new());
         // What the nodes say about themselves determines which hosts are worth inspecting.
-        let preliminary = health::evaluate(&nodes.clone().into(), &self.expectations);
-        let ((mut from_hosts, facts), unfinished) = tokio::join!(
+        let preliminary = health::evaluate(&nodes.clone().into(), &self.expectations());
+        let ((mut found, timed_out), unfinished) = tokio::join!(
             self.inspect_hosts(&nodes, preliminary.verdict, deadline),
             timeout_at(deadline.into(), self.find_unfinished_command(&preliminary.rows))
         );
+        // Only its host knows the id of a node that is down.
+        let mut nodes = self.identify(scraped, &found);
+        let inventory = &*self.inventory();
+        let facts = inventory
+            .hosts
+            .iter()
+            .filter_map(|it| Some((it.id, found.remove(&it.name)?)))
+            .collect();
+        let mut from_hosts = inspection_problems(inventory, &nodes, &facts, &timed_out);
         let no_data = lost_cluster::advice(inventory.hosts.len(), &facts);
         if no_data.is_some() {
             // That a node cannot start without its data is only a consequence.
@@ -149,7 +187,7 @@ impl StatusReader {
         Observations { nodes, from_hosts, services: services::not_checked(inventory) }
     }
 
-    /// Inspects hosts over ssh, and returns their problems along with their observed state. A host
+    /// Inspects hosts over ssh. Returns their state by name, and the names of those that timed out. A host
     /// is inspected if its node requests a check, or if the node is down or frozen. A running node
     /// reports a modified binary itself. If the cluster is unavailable, hosts with running nodes
     /// are inspected too, because those nodes may be between two crashes.
@@ -161,7 +199,7 @@ impl StatusReader {
         samples: &[Sample],
         verdict: Health,
         deadline: Instant,
-    ) -> (Vec<Problem>, AllFacts) {
+    ) -> (BTreeMap<String, Facts>, Vec<String>) {
         use Failure::{LoginFailed, NoResponse, Unreachable};
         let needs_inspection = |sample: &&Sample| match &sample.outcome {
             Ok(reading) => reading.status.needs_host_check || verdict == Health::Unavailable,
@@ -170,39 +208,21 @@ impl StatusReader {
         };
         let mut reads = JoinSet::new();
         for sample in samples.iter().filter(needs_inspection).filter(|_| self.fallback.is_some()) {
-            let (id, logins) = (sample.target.id, self.logins.clone());
-            let read = async move { facts::read(&logins.member(id).await.ok()?).await.ok() };
-            reads.spawn(async move { (id, timeout_at(deadline.into(), read).await) });
+            let (name, logins) = (sample.target.node.clone(), self.logins.clone());
+            reads.spawn(async move {
+                let read = async { facts::read(&logins.member(&name).await.ok()?).await.ok() };
+                let outcome = timeout_at(deadline.into(), read).await;
+                (name, outcome)
+            });
         }
-        let (mut facts, mut timed_out) = (AllFacts::new(), Vec::new());
-        for (id, outcome) in reads.join_all().await {
+        let (mut facts, mut timed_out) = (BTreeMap::new(), Vec::new());
+        for (name, outcome) in reads.join_all().await {
             match outcome {
-                Ok(found) => facts.extend(found.map(|found| (id, found))),
-                Err(_) => timed_out.push(id),
+                Ok(found) => facts.extend(found.map(|found| (name, found))),
+                Err(_) => timed_out.push(name),
             }
         }
-
-        let mut problems = Vec::new();
-        for (host, sample) in self.inventory().hosts.iter().zip(samples) {
-            let name = &host.name;
-            let warning = |cause: String| Problem::new(Severity::Warning, cause).about(name);
-            if let Some(found) = facts.get(&host.id) {
-                problems.extend(host_problems(host, found, sample.outcome.is_err()));
-                continue;
-            }
-            // A slow host can use up the shared deadline before this host is checked.
-            if timed_out.contains(&host.id) {
-                let cause = format!("ran out of time to check the node binary on {name}");
-                problems.push(
-                    warning(cause).advise(message!(Verb::Status.with("-o wide"), " checks it")),
-                );
-            }
-            if sample.outcome.as_ref().is_ok_and(|reading| reading.status.needs_host_check) {
-                let cause = format!("the files of {name} are corrupt or unsafe");
-                problems.push(warning(cause).advise(message!(Verb::Check.on(name), " shows why")));
-            }
-        }
-        (problems, facts)
+        (facts, timed_out)
     }
 
     /// Reports an interrupted `restore`, `up`, `member replace` or `rollback` that explains the
@@ -219,7 +239,7 @@ impl StatusReader {
             if !(is_down || has_other_role || may_roll_back) {
                 continue;
             }
-            let Ok(member) = self.logins.member(host.id).await else { continue };
+            let Ok(member) = self.logins.member(&host.name).await else { continue };
             if is_down && let Ok(Some(problem)) = unfinished::restore(&member).await {
                 return Some(problem);
             }
@@ -239,6 +259,35 @@ impl StatusReader {
         }
         None
     }
+}
+
+/// Returns the problems of the hosts that were inspected, or should have been.
+fn inspection_problems(
+    inventory: &Inventory,
+    samples: &[Sample],
+    facts: &AllFacts,
+    timed_out: &[String],
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (host, sample) in inventory.hosts.iter().zip(samples) {
+        let name = &host.name;
+        let warning = |cause: String| Problem::new(Severity::Warning, cause).about(name);
+        if let Some(found) = facts.get(&host.id) {
+            problems.extend(host_problems(host, found, sample.outcome.is_err()));
+            continue;
+        }
+        // A slow host can use up the shared deadline before this host is checked.
+        if timed_out.contains(name) {
+            let cause = format!("ran out of time to check the node binary on {name}");
+            problems
+                .push(warning(cause).advise(message!(Verb::Status.with("-o wide"), " checks it")));
+        }
+        if sample.outcome.as_ref().is_ok_and(|reading| reading.status.needs_host_check) {
+            let cause = format!("the files of {name} are corrupt or unsafe");
+            problems.push(warning(cause).advise(message!(Verb::Check.on(name), " shows why")));
+        }
+    }
+    problems
 }
 
 /// Reports nodes that accept plaintext although the inventory does not allow it.

@@ -6,7 +6,7 @@ use deploy::plan::{DesiredState, Operation, Plan, Step};
 use hosts::Inventory;
 use serde_json::Value;
 
-use crate::apply::{self, Change, LockWait, apply};
+use crate::apply::{self, Dialog, LockWait, apply};
 use crate::cluster;
 use crate::error::Result;
 use crate::job::Context;
@@ -19,11 +19,12 @@ struct Finish;
 pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWait) -> Result<Plan> {
     cluster::ensure_no_selection(context, "all nodes must finish an upgrade together")?;
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
+    let (inventory, fleet) = &cluster::connect_to_change(context, inventory).await;
     let desired = DesiredState { inventory, releases: &releases, fresh_uuid: "" };
     let request =
         apply::request(context, Operation::Finish, desired, inventory.all_hosts().collect());
-    let fleet = cluster::connect_to_change(context, inventory).await;
-    let mut applied = apply(context, &request, &fleet, lock, COMMAND, &Finish).await?;
+    let options = apply::options(context, inventory, lock, COMMAND);
+    let mut applied = apply(context, &request, fleet, options, &Finish).await?;
     applied.tolerate_failures(context);
     if applied.report(context, Verb::UpFinish, Value::Null) {
         context.suggest_next(None);
@@ -31,7 +32,7 @@ pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWai
     Ok(applied.plan.clone())
 }
 
-impl Change for Finish {
+impl Dialog for Finish {
     /// Prompts only if the plan raises the store version, because that cannot be undone.
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         if !plan.schedule().iter().any(|it| matches!(it.step, Step::RaiseStoreVersion { .. })) {

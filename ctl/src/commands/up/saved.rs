@@ -22,8 +22,8 @@ pub struct SavedPlan {
 }
 
 pub fn write(applied: &Applied<'_>, path: &Path) -> Result<()> {
-    let Applied { plan, service_plans, service_pins, .. } = applied;
-    let plans = [plan].into_iter().chain(service_plans.values());
+    let Applied { plan, stage_plans, service_plans, service_pins, .. } = applied;
+    let plans = stage_plans.iter().chain([plan]).chain(service_plans.values());
     let saved = json!({
         "schema_version": 1,
         "cluster_uuid": plan.cluster_uuid,

@@ -123,6 +123,7 @@ pub struct Survey {
     /// Describes a monitor's custom files.
     pub custom_files: api::custom_files::Manifest,
     pub history: Option<String>,
+    pub declared_users: Option<String>,
     /// The host's copy of the inventory. Omitted if the node is running.
     pub inventory: Option<String>,
     /// The node ids listed in `members.toml`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use config::StoreVersions;
 use paxos_host::protocol::{BackupDigests, Deployment, Volatile};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::artifacts::certificates::AutomaticCa;
 use crate::discovery::history::History;
@@ -43,6 +43,9 @@ pub struct Installation {
     pub ca: Option<AutomaticCa>,
     #[serde(skip)]
     pub history: History,
+    /// The users that the inventory declared when `up` last applied them.
+    #[serde(skip)]
+    pub users: DeclaredUsers,
     /// The release and settings before the last change. `None` after a rollback.
     pub previous: Option<PreviousDeployment>,
     /// The store versions supported by the release in `previous`.
@@ -68,6 +71,16 @@ pub struct PreviousDeployment {
     /// The contents of that deployment's settings file.
     #[serde(skip)]
     pub text: String,
+}
+
+pub type DeclaredUsers = BTreeMap<String, DeclaredUser>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeclaredUser {
+    /// A digest of the rules, which can be long.
+    pub rules: String,
+    /// The names of the variables.
+    pub passwords: Vec<String>,
 }
 
 impl Installation {

@@ -3,7 +3,7 @@
 use api::custom_files::Manifest;
 use hosts::Inventory;
 
-use crate::artifacts::{backup_job, certificates, custom_files, release, render};
+use crate::artifacts::{backup_job, certificates, custom_files, passwords, release, render};
 use crate::discovery::alerts;
 use crate::error::{Error, Result};
 
@@ -13,6 +13,7 @@ pub fn check(inventory: &Inventory) -> Result<()> {
     let mut results = vec![
         release::ensure_pinned(inventory),
         render::node_toml(inventory, &inventory.hosts[0], &"0".repeat(32)).map(drop),
+        passwords::read(inventory).map(drop),
         alerts::wanted_secrets(&inventory.monitoring.alerts).map(drop),
     ];
     results.extend(inventory.backup.iter().map(|it| backup_job::environment(it).map(drop)));

@@ -1,10 +1,11 @@
 //! Installs the backup settings on the hosts, and tests them by sending a backup.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::backup_job::{FailureKind, Report};
 use api::messages::{Message, Verb, message};
 use paxos_host::protocol::{Boot, SecretsChange, WriteBackupJob};
+use tokio::time::Instant;
 
 use crate::artifacts::{backup_job, render};
 use crate::digest;

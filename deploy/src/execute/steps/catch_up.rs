@@ -2,9 +2,10 @@
 //! clients keep writing, so slots from the same poll cannot be compared. Instead, the learner must
 //! have applied the highest slot that was chosen at the previous poll.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::messages::{Verb, message};
+use tokio::time::Instant;
 
 use crate::discovery::cluster_state::{self, NodeReport, NodeState, evaluate};
 use crate::error::{Error, Kind, Result};

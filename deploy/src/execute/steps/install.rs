@@ -12,7 +12,6 @@ use crate::discovery::history::Author;
 use crate::error::Result;
 use crate::execute::run::Run;
 use crate::plan::HostPlan;
-use crate::remote::audit;
 use crate::remote::fleet::Member;
 
 pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
@@ -30,7 +29,8 @@ pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> R
 /// Records the planned change in each host's history before it takes effect. This does not count as
 /// a completed step because it changes no node.
 pub(crate) async fn record_history(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
-    let author = Author { who: audit::operator().into(), when: rfc3339(SystemTime::now()).into() };
+    let author =
+        Author { who: run.operator.as_str().into(), when: rfc3339(SystemTime::now()).into() };
     let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
     let write = async |member: Member| {
         let plan = plan_of(&member.host).expect("the plan contains every selected host");

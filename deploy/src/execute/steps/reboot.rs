@@ -5,10 +5,11 @@
 //! other operators out.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use paxos_host::protocol::{Holder, Machine, ReadStatus, Reboot, StatusResponse, TakeLock};
+use tokio::time::Instant;
 
 use crate::discovery::{facts, machine};
 use crate::error::{Error, Kind, Result};
@@ -172,6 +173,11 @@ fn with_remaining_hosts(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error
     reboots.retain(|it| matches!(it.step, Step::Reboot { .. }));
     let remaining = reboots.iter().flat_map(|it| &it.hosts).skip_while(|host| host.id != failed.id);
     let names = Vec::from_iter(remaining.map(|host| &*host.name)).join(",");
+    if failed.steps.iter().any(|step| matches!(step, Step::RunCommand { .. })) {
+        return error.and_hint(format!(
+            "with `-n {names}`, the same command patches only the remaining hosts"
+        ));
+    }
     error.and_hint(format!(
         "`paxosctl restart --reboot -n {names}` reboots only the remaining hosts"
     ))

@@ -16,11 +16,12 @@
 //!   stop.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::format::mebibytes;
 use api::status::NodeStatus;
 use paxos_host::protocol::{Confirm, FailedDeployment, UnconfirmedDeployment, Undo};
+use tokio::time::Instant;
 
 use crate::discovery::cluster_state;
 use crate::error::{Error, Kind, Result};

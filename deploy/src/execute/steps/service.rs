@@ -1,12 +1,13 @@
 //! Steps specific to gateways and the monitor. They share all other steps with nodes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::custom_files::{CustomFilesStatus, Manifest};
 use api::messages::{Verb, message};
 use paxos_host::protocol::{
     ChangeReceivers, Secret, SecretsChange, TextFile, WriteAlertSecrets, WriteCustomFiles,
 };
+use tokio::time::Instant;
 
 use super::exit::unexpected_exit_error;
 use crate::artifacts::custom_files::{self, Wanted};

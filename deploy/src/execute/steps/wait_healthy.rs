@@ -1,9 +1,10 @@
 //! Waits until the cluster is healthy: it has a leader, and every node has caught up. If a node
 //! exits, the step fails immediately and shows the node's last output.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::status::NodeStatus;
+use tokio::time::Instant;
 
 use super::exit::unexpected_exit_error;
 use crate::discovery::cluster_state::{self, NodeReport, NodeState, evaluate};

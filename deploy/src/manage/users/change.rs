@@ -47,8 +47,8 @@ impl Change {
         Err(Error::usage(format!("user {name} {problem}")).hint(hint))
     }
 
-    /// Returns whether the change removes a password. This cannot be undone, because passwords are
-    /// always generated and cannot be chosen.
+    /// Returns whether the change removes a password. `user` cannot undo this, because it
+    /// generates all passwords.
     pub fn removes_password(&self) -> bool {
         matches!(self.edit, Edit::Remove | Edit::DropOldPassword)
     }

@@ -16,7 +16,7 @@ use crate::discovery::cluster_state::{self, NodeReport};
 use crate::error::{Error, Kind, Result};
 use crate::manage::admin::RESPONSE_TIMEOUT;
 use crate::remote::audit;
-use crate::remote::fleet::Member;
+use crate::remote::fleet::{Fleet, Member};
 use crate::remote::ssh::{Destination, Session};
 
 /// How long the remaining hosts get to write an audit log entry after the first hosts have done so.
@@ -24,8 +24,8 @@ const AUDIT_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct HostNode {
-    /// The cluster name from the inventory.
-    cluster: String,
+    /// The cluster name from the inventory. `None` if a plan has already checked the hosts.
+    cluster: Option<String>,
     login: Arc<Login>,
     status: OnceCell<Box<NodeStatus>>,
 }
@@ -56,7 +56,7 @@ impl HostNode {
     pub fn all(inventory: &Inventory, hosts: &[&Host], parallel: usize) -> Vec<HostNode> {
         let permits = Arc::new(Semaphore::new(parallel.max(1)));
         let node = |&host: &&Host| HostNode {
-            cluster: inventory.cluster.name.clone(),
+            cluster: Some(inventory.cluster.name.clone()),
             login: Arc::new(Login {
                 host: Arc::new(host.clone()),
                 destination: Destination::of(inventory, host),
@@ -77,12 +77,14 @@ impl HostNode {
     /// cluster.
     async fn read_status(&self) -> Result<Box<NodeStatus>> {
         match self.report().await? {
-            NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
-            NodeReport::Running(status) => {
-                let (found, wanted) = (sanitize_word(&status.cluster), &self.cluster);
-                let problem = format!("the node belongs to cluster {found}, not to {wanted}");
-                Err(Error::new(Kind::Guard, problem))
-            }
+            NodeReport::Running(status) => match &self.cluster {
+                Some(wanted) if *wanted != status.cluster => {
+                    let found = sanitize_word(&status.cluster);
+                    let problem = format!("the node belongs to cluster {found}, not to {wanted}");
+                    Err(Error::new(Kind::Guard, problem))
+                }
+                _ => Ok(status),
+            },
             NodeReport::Stopped => Err(Error::new(Kind::Remote, "no node is running on this host")),
             NodeReport::Unresponsive => {
                 Err(Error::new(Kind::Unavailable, "the node is not responding"))
@@ -118,6 +120,22 @@ impl Node for HostNode {
 }
 
 impl Nodes<HostNode> {
+    /// Returns the nodes of `fleet` whose id `is_wanted`.
+    pub(crate) fn of(fleet: &Fleet, is_wanted: impl Fn(u32) -> bool) -> Nodes<HostNode> {
+        let node = |member: &Member| HostNode {
+            cluster: None,
+            login: Arc::new(Login {
+                host: member.host.clone(),
+                destination: member.session.destination().clone(),
+                permits: Arc::new(Semaphore::new(1)),
+                outcome: OnceCell::from(Ok(member.session.clone())),
+            }),
+            status: OnceCell::new(),
+        };
+        let all = fleet.members.iter().filter(|it| is_wanted(it.host.id)).map(node).collect();
+        Nodes { all, retry_timeout: RESPONSE_TIMEOUT }
+    }
+
     /// Returns whether any of the nodes that responded serves clients without authentication.
     pub fn is_open(&self, users: &Users) -> bool {
         self.all.iter().filter_map(|node| node.status_in(users)).any(NodeStatus::is_open)

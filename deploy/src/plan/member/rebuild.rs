@@ -19,7 +19,7 @@ use crate::plan::{DesiredState, Plan, Step, drift, guard, replaced_data};
 const NO_QUORUM_HINT: &str = "start the other nodes first. If a majority of the disks is lost, run \
                               `paxosctl recover`, which may need this node's old data";
 
-/// Returns the id that the host must have in the inventory for [`rebuild`]. This is a new id,
+/// Returns the id that the host must have for [`rebuild`]. This is a new id,
 /// unless an interrupted run already assigned one or the host's node is healthy.
 pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<u32> {
     let planner = planner(desired, facts, name)?;

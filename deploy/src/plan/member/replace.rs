@@ -1,8 +1,9 @@
 //! Plans `member replace`.
 
 use api::messages::Verb;
+use hosts::Host;
 
-use super::MembershipPlanner;
+use super::{DepartingMember, MembershipPlanner};
 use crate::discovery::facts::AllFacts;
 use crate::error::{Kind, Result};
 use crate::plan::{DesiredState, Plan, Step, drift};
@@ -23,6 +24,15 @@ pub(super) fn plan_replacement(
     let host = planner.host(new)?;
     planner.ensure_voter_in_inventory(host, Verb::MemberReplace.with(old).with(new))?;
     let departing = planner.find_departing_member(old, Some(host.id))?;
+    replace_member(planner, departing, host)
+}
+
+pub(super) fn replace_member(
+    planner: &MembershipPlanner<'_>,
+    departing: DepartingMember,
+    host: &Host,
+) -> Result<Plan> {
+    let (old, new) = (&departing.name.clone(), &host.name);
     if departing.is_member && !departing.is_voter {
         let cause = format!("{old} is a learner, and only voters can be replaced");
         return Err(planner.error(Kind::Usage, &departing.name, cause).hint(format!(

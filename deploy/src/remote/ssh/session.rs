@@ -26,7 +26,7 @@ use super::text::excerpt;
 use super::{hops, known_hosts, uploads};
 use crate::digest;
 use crate::error::{Error, Kind, LoginFailure, Result};
-use crate::remote::diagnosis;
+use crate::remote::{diagnosis, simulated};
 
 /// Extra time added to a request's timeout, to allow for the round trip.
 const GRACE: Duration = Duration::from_secs(5);
@@ -45,7 +45,12 @@ struct Shared {
     destination: Destination,
 }
 
-struct Transport {
+enum Transport {
+    Ssh(Box<SshTransport>),
+    Simulated(Box<dyn simulated::Connection>),
+}
+
+struct SshTransport {
     /// The channel to `paxos-host`, or `None` after an interrupted request. In that case the next
     /// request starts a new `paxos-host`, which does not hold the operator lock.
     channel: Option<Channel>,
@@ -96,6 +101,15 @@ impl std::fmt::Debug for Session {
 impl Session {
     /// Logs in, and starts `paxos-host`.
     pub async fn connect(destination: &Destination) -> Result<Session> {
+        let transport = match simulated::network() {
+            Some(network) => Transport::Simulated(network.connect(destination).await?),
+            None => Transport::Ssh(Box::new(Session::log_in(destination).await?)),
+        };
+        let (transport, destination) = (Mutex::new(transport), destination.clone());
+        Ok(Session(Arc::new(Shared { transport, destination })))
+    }
+
+    async fn log_in(destination: &Destination) -> Result<SshTransport> {
         let options = Options::of(destination).await?;
         let log_in = || hops::log_in(destination, &options);
         let accepts_new = destination.ssh.host_keys == HostKeys::AcceptNew;
@@ -107,12 +121,14 @@ impl Session {
             outcome => outcome?,
         };
         let channel = Channel::open(&connection, destination).await?;
-        let transport = Mutex::new(Transport { channel: Some(channel), connection });
-        Ok(Session(Arc::new(Shared { transport, destination: destination.clone() })))
+        Ok(SshTransport { channel: Some(channel), connection })
     }
 
     /// Like [`Session::connect`], but reuses the session from an earlier call while it works.
     pub async fn shared(destination: &Destination) -> Result<Session> {
+        if simulated::network().is_some() {
+            return Session::connect(destination).await;
+        }
         let mut key = destination.clone();
         key.ssh.connect_timeout = Duration::ZERO;
         SHARED.get(key, Session::is_alive, Box::pin(Session::connect(destination))).await
@@ -124,7 +140,10 @@ impl Session {
     }
 
     fn is_alive(&self) -> bool {
-        self.0.transport.try_lock().map_or(true, |it| is_listening(it.connection.socket()))
+        match self.0.transport.try_lock().as_deref() {
+            Ok(Transport::Ssh(ssh)) => is_listening(ssh.connection.socket()),
+            _ => true,
+        }
     }
 
     pub(crate) async fn suspend(&self) -> SuspendedSession<'_> {
@@ -133,6 +152,10 @@ impl Session {
 
     pub fn name(&self) -> &str {
         &self.0.destination.name
+    }
+
+    pub(crate) fn destination(&self) -> &Destination {
+        &self.0.destination
     }
 
     /// Returns whether a request is in progress.
@@ -174,8 +197,10 @@ impl Session {
         progress: OnProgress<'_>,
     ) -> Result<()> {
         let unreadable = |error: io::Error| self.error(Kind::Usage, action).because(error);
-        let is_distant =
-            self.0.transport.lock().await.channel.as_ref().is_none_or(|it| it.is_distant);
+        let is_distant = match &*self.0.transport.lock().await {
+            Transport::Ssh(ssh) => ssh.channel.as_ref().is_none_or(|it| it.is_distant),
+            Transport::Simulated(_) => false,
+        };
         let is_compressed = is_distant && matches!(place, PutTarget::Release);
         let (bytes, mut source): (u64, Box<dyn AsyncRead + Send + Unpin>) = if is_compressed {
             let (name, path) = (local.display().to_string(), local.to_owned());
@@ -183,9 +208,9 @@ impl Session {
             let packed = packed.map_err(unreadable)?;
             (packed.len() as u64, Box::new(io::Cursor::new(packed)))
         } else {
-            let file = tokio::fs::File::open(local).await.map_err(unreadable)?;
-            let bytes = file.metadata().await.map_err(unreadable)?.len();
-            (bytes, Box::new(file.take(bytes)))
+            let file = std::fs::File::open(local).map_err(unreadable)?;
+            let bytes = file.metadata().map_err(unreadable)?.len();
+            (bytes, Box::new(tokio::fs::File::from_std(file).take(bytes)))
         };
         let put = Put { place, bytes, is_compressed, digest: digest.to_owned() };
         let payload: Payload<'_> = (&mut source, &|arrived| progress(arrived, bytes));
@@ -244,6 +269,18 @@ impl Session {
         receiver: &mut impl Receiver,
     ) -> Result<T> {
         tracing::info!(host = self.name(), "{action}");
+        let lost_error = |cause: io::Error| {
+            let error = self.error(Kind::Ssh, action).because(cause);
+            error.hint("check the host and the network, then run the command again")
+        };
+        let transport = match transport {
+            Transport::Ssh(ssh) => ssh,
+            Transport::Simulated(connection) => {
+                let response = connection.exchange(request).await.map_err(lost_error)?;
+                let json = response.map_err(|failure| self.explain(action, failure))?;
+                return serde_json::from_str(&json).map_err(|cause| lost_error(cause.into()));
+            }
+        };
         // Take the channel, so that dropping this future also discards the channel and the unread
         // rest of its response.
         let mut channel = match transport.channel.take() {
@@ -257,10 +294,7 @@ impl Session {
             tokio::time::timeout(with_grace, channel.exchange(&request, payload, receiver)).await;
         let timeout_error =
             || io::Error::other(format!("the host did not respond within {time_limit:?}"));
-        let response = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(|cause| {
-            let error = self.error(Kind::Ssh, action).because(cause);
-            error.hint("check the host and the network, then run the command again")
-        })?;
+        let response = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(lost_error)?;
         transport.channel = Some(channel);
         response.map_err(|failure| self.explain(action, failure))
     }

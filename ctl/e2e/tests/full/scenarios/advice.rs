@@ -226,7 +226,7 @@ impl Cluster {
             });
             by_hand(self);
             if !command.is_empty() {
-                self.run(&format!("{command} --yes"));
+                self.run(&format!("{command} --yes --allow disconnect"));
             }
         }
         self.system.site().ctl(&self.system.releases.inventory, &HEALTHY).expect(0);

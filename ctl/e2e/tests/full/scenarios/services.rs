@@ -167,7 +167,7 @@ fn failures_reach_alertmanager(system: &System) {
 fn restart_waits_for_the_lock(system: &System) {
     let site = system.site();
     let lock = site.hold_lock_in("n2", &format!("opt/paxos-{}-gateway", site.lab.name()));
-    system.ctl("restart -n gw --yes").expect(8);
+    system.ctl("restart -n gw --yes --allow disconnect").expect(8);
     let words = ["restart", "-n", "gw", "--yes", "--lock-wait", "10m"];
     let mut waiting =
         site.command(&system.releases.inventory, &words).stderr(Stdio::piped()).spawn().unwrap();

@@ -145,7 +145,7 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
     let output =
         system.ctl("restart --yes").expect(0).prints("not restarted because it has clients");
     output.prints("still to do: ").prints("-n gw --allow disconnect");
-    system.ctl("restart -n gw --yes").expect(0);
+    system.ctl("restart -n gw --yes --allow disconnect").expect(0);
     assert!(client.exists::<_, bool>("k").is_err());
     assert_eq!(site.running_release("n2"), Some(second));
     system.ctl("rollback -n gw --yes").expect(0);
