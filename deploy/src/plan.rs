@@ -342,9 +342,9 @@ impl Plan {
         let is_expected = |host: &HostPlan, step: &Step| {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
             shown_host.is_some_and(|it| it.steps.contains(step))
-                // These depend on the changes of the members that come before this one.
+                // These depend on the changes of the users and members that come before this one.
                 || self.change.is_some()
-                    && matches!(step, Step::Record | Step::CopyInventory | Step::CatchUp)
+                    && matches!(step, Step::Record | Step::CopyInventory | Step::CatchUp | Step::DeclareUsers { .. })
                 || host.will_auto_start && *step == Step::Start && host.activation().is_none()
         };
         self.hosts.iter().any(|host| host.steps.iter().any(|step| !is_expected(host, step)))

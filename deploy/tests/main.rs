@@ -16,6 +16,7 @@ mod reboot_plan;
 mod render;
 mod restore_plan;
 mod risks;
+mod simulator;
 mod skip_plan;
 mod store_version;
 mod users;

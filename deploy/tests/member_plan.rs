@@ -142,17 +142,18 @@ fn host_with_leftovers_from_a_restore_is_not_added() {
 fn a_bare_host_becomes_a_voter() {
     insta::assert_snapshot!(text(&add(&serving(), "n4").unwrap()), @r"
     + n4  (voter, id 4)
-    + n4  copy release aaaaaaaaaaaa (1.0 MiB)
-    ~ n4  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
-    + n4  select release aaaaaaaaaaaa, and write its settings
-    ~ n4  write the access settings
-    + n4  create the node's identity and key (first time only)
-    + n4  add the node to the cluster as a learner
-    + n4  write members.toml with the current members
-    + n4  start the node
-    ~ n4  wait until the node has caught up
-    + n4  promote the node to voter
-    ~ n4  save the inventory on the host
+    + n4        copy release aaaaaaaaaaaa (1.0 MiB)
+    ~ n1,n2,n3  record the change in the host's history
+    ~ n4        restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
+    + n4        select release aaaaaaaaaaaa, and write its settings
+    ~ n4        write the access settings
+    + n4        create the node's identity and key (first time only)
+    + n4        add the node to the cluster as a learner
+    + n4        write members.toml with the current members
+    + n4        start the node
+    ~ n4        wait until the node has caught up
+    + n4        promote the node to voter
+    ~ n4        save the inventory on the host
     Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
 }
@@ -165,9 +166,10 @@ fn interrupted_addition_continues_with_the_remaining_steps() {
     start_n4(&mut world);
     insta::assert_snapshot!(text(&add(&world, "n4").unwrap()), @r"
     + n4  (voter, id 4)
-    + n4  add the node to the cluster as a learner
-    ~ n4  wait until the node has caught up
-    + n4  promote the node to voter
+    ~ n1,n2,n3  record the change in the host's history
+    + n4        add the node to the cluster as a learner
+    ~ n4        wait until the node has caught up
+    + n4        promote the node to voter
     Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
     let voter = MemberRole::Voter;
@@ -201,29 +203,32 @@ fn member_is_replaced_in_one_step() {
     stop(&mut world, 3);
     insta::assert_snapshot!(text(&replace(&world, "n3", "n4").unwrap()), @r"
     + n4  (voter, id 4)
-    + n4  copy release aaaaaaaaaaaa (1.0 MiB)
-    ~ n4  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
-    + n4  select release aaaaaaaaaaaa, and write its settings
-    ~ n4  write the access settings
-    + n4  create the node's identity and key (first time only)
-    + n4  add the node to the cluster as a learner
-    + n4  write members.toml with the current members
-    + n4  start the node
-    ~ n4  wait until the node has caught up
-    + n4  replace n3 (id 3) as voter, in one step
-    - n3  make sure that the node has stopped permanently
-    ~ n4  save the inventory on the host
+    + n4     copy release aaaaaaaaaaaa (1.0 MiB)
+    ~ n1,n2  record the change in the host's history
+    ~ n4     restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
+    + n4     select release aaaaaaaaaaaa, and write its settings
+    ~ n4     write the access settings
+    + n4     create the node's identity and key (first time only)
+    + n4     add the node to the cluster as a learner
+    + n4     write members.toml with the current members
+    + n4     start the node
+    ~ n4     wait until the node has caught up
+    + n4     replace n3 (id 3) as voter, in one step
+    - n3     make sure that the node has stopped permanently
+    ~ n4     save the inventory on the host
     Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
     insta::assert_snapshot!(text(&remove(&world, "n3").unwrap()), @r"
-    - n3  remove the node from the cluster permanently
-    - n3  make sure that the node has stopped permanently
+    ~ n1,n2  record the change in the host's history
+    - n3     remove the node from the cluster permanently
+    - n3     make sure that the node has stopped permanently
     Plan: change the voters from n1, n2, n3 to n1, n2. Afterward, the cluster can tolerate losing 0 of them. Quorum is maintained at every step.
     ");
     let world = serving();
     insta::assert_snapshot!(text(&remove(&world, "n2").unwrap()), @r"
-    - n2  remove the node from the cluster permanently
-    - n2  make sure that the node has stopped permanently
+    ~ n1,n3  record the change in the host's history
+    - n2     remove the node from the cluster permanently
+    - n2     make sure that the node has stopped permanently
     ! n2 is the leader, so it will transfer leadership first
     Plan: change the voters from n1, n2, n3 to n1, n3. Afterward, the cluster can tolerate losing 0 of them. Quorum is maintained at every step.
     ");
@@ -244,15 +249,16 @@ fn host_with_a_new_id_stops_its_previous_node_first() {
     world.facts.insert(4, wiped);
     insta::assert_snapshot!(text(&replace(&world, "n3", "n4").unwrap()), @r"
     + n4  (voter, id 4)
-    - n4  stop process 103, the previous node on this host
-    ~ n4  restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
-    ~ n4  select the new settings
-    + n4  create the node's identity and key (first time only)
-    + n4  add the node to the cluster as a learner
-    + n4  write members.toml with the current members
-    + n4  start the node
-    ~ n4  wait until the node has caught up
-    + n4  replace n3 (id 3) as voter, in one step
+    ~ n1,n2  record the change in the host's history
+    - n4     stop process 103, the previous node on this host
+    ~ n4     restart the node after a crash (it cannot be started at boot: see `paxosctl check`)
+    ~ n4     select the new settings
+    + n4     create the node's identity and key (first time only)
+    + n4     add the node to the cluster as a learner
+    + n4     write members.toml with the current members
+    + n4     start the node
+    ~ n4     wait until the node has caught up
+    + n4     replace n3 (id 3) as voter, in one step
     Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
     assert_rejected(add(&world, "n4"), Kind::Guard, &["same peer address", "member replace n3 n4"]);
@@ -325,7 +331,7 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
 #[test]
 fn unsafe_change_is_rejected_with_a_hint() {
     let world = serving();
-    assert_rejected(add(&world, "n5"), Kind::Usage, &["[[host]]", "name = \"n5\"", "id = 10"]);
+    assert_rejected(add(&world, "n5"), Kind::Usage, &["[[host]]", "name = \"n5\""]);
     assert_rejected(remove(&world, "n5"), Kind::Usage, &["n3 (id 3)"]);
     assert_rejected(remove(&world, "n4"), Kind::Usage, &["was never a member"]);
     assert_rejected(

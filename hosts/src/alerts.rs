@@ -8,9 +8,7 @@ use config::reader::Section;
 use config::validate::{Parsed, cidr};
 
 use crate::model::{Alerts, Monitor};
-
-const USE_A_VARIABLE: &str = "secrets must stay out of the inventory: write \"$NAME\" here, and \
-                              put NAME='value' in the file named by `environment`";
+use crate::secret::variable_name;
 
 /// Reads `[monitoring.alerts]` and checks that it is consistent with the monitor's settings.
 /// `resolve` makes a local path absolute.
@@ -92,15 +90,6 @@ fn parse_no_proxy(text: &str) -> Parsed<String> {
 
 fn parse_variable(text: &str) -> Parsed<Setting> {
     variable_name(text).map(Setting::Variable)
-}
-
-/// Parses an environment variable reference of the form `$NAME`.
-pub(crate) fn variable_name(text: &str) -> Parsed<String> {
-    let is_name = |name: &&str| {
-        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-    };
-    let name = text.strip_prefix('$').filter(is_name).ok_or(USE_A_VARIABLE)?;
-    Ok(name.to_owned())
 }
 
 /// Parses a URL or `$NAME`. A URL with credentials or a query string is rejected, because it

@@ -16,6 +16,7 @@ pub mod edit;
 mod json;
 mod model;
 mod read;
+mod secret;
 mod select;
 mod ssh_address;
 mod tls;

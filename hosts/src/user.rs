@@ -5,7 +5,7 @@ use config::Problem;
 use config::reader::Section;
 use config::validate::{Parsed, word};
 
-use crate::alerts::variable_name;
+use crate::secret::variable_name;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {

@@ -434,5 +434,40 @@ fn crafted_inventory_uses_bounded_memory_and_time() {
     assert!(problems(&copy(1_001, 1)).to_string().contains("at most 1000 values"));
     let long = format!("defaults.deploy_dir = '{}'", "/a".repeat(3_000));
     assert!(problems(&long).to_string().contains("at most 4096 bytes"));
-    assert_eq!(problems(&"=\n".repeat(5_000)).iter().count(), 200);
+    let flawed = String::from_iter((0..5_000).map(|n| format!("=\na{n} = 1\nb{n} = 1\n")));
+    assert_eq!(problems(&flawed).iter().count(), 200);
+}
+
+#[test]
+fn file_in_another_format_is_one_error() {
+    let redis = "bind 127.0.0.1\n# a comment\nport 6379\nrequirepass hunter2\nsave 3600 1\n";
+    let ansible = "[db]\ndb1.example.com\ndb2.example.com ansible_user=ann\n10.0.0.3\n";
+    for text in [redis, ansible] {
+        let problems = hosts::parse(text, "mine.toml", "/".as_ref()).unwrap_err();
+        assert_eq!(problems.iter().count(), 1, "{problems}");
+        assert!(problems.to_string().contains("this is not a TOML file"), "{problems}");
+    }
+}
+
+#[test]
+fn invalid_user_is_rejected_without_showing_its_password() {
+    let inventory = |environment: &str, users: &str| {
+        format!(
+            "schema = 1\ncluster.name = 'a'\nhost = [{{ name = 'n1', address = '10.0.0.1' }}]\n\
+             {environment}\nuser = [{users}]"
+        )
+    };
+    let file = "security.environment = 'users.env'";
+    let valid = read(&inventory(file, "{ name = 'app', password = ['$OLD', '$NEW'] }")).unwrap();
+    assert_eq!(valid.users[0].passwords, ["OLD", "NEW"]);
+    for (environment, users, error) in [
+        (file, "{ name = 'app', password = 'hunter2' }", "secrets must stay out of the inventory"),
+        (file, "{ name = 'app', password = [] }", "one or two passwords"),
+        (file, "{ name = 'app', password = ['$A', '$B', '$C'] }", "one or two passwords"),
+        (file, "{ name = 'a', password = '$A' }, { name = 'a', password = '$B' }", "two users"),
+        ("", "{ name = 'app', password = '$A' }", "no environment file defines"),
+    ] {
+        let text = diagnostics(&inventory(environment, users));
+        assert!(text.contains(error) && !text.contains("hunter2"), "{text}");
+    }
 }

@@ -26,6 +26,8 @@ host = [
 gateway = [{ address = "10.0.0.4" }]
 monitoring.host.address = "10.0.0.5"
 monitoring.alerts.mail = { to = "a@b", from = "a@b", server = "b:25" }
+security.environment = "users.env"
+user = [{ name = "app", password = "$APP" }]
 backup = { every = "1h", send = ["restic"] }
 "#;
 

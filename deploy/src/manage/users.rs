@@ -6,7 +6,6 @@
 //! the revision of the user list that it is based on. This revision check also makes the operator
 //! lock unnecessary.
 
-mod change;
 mod connections;
 pub mod on_disk;
 mod on_host;
@@ -24,9 +23,8 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Kind, Result};
 use crate::manage::admin::Rejection;
+pub use crate::plan::users::{Change, Connections};
 pub use api::users::Edit;
-pub use change::Change;
-pub use connections::Connections;
 pub use on_host::HostNode;
 
 /// The number of nodes that must give the same response.

@@ -296,6 +296,7 @@ impl<'a> MembershipPlanner<'a> {
         plan.steps.extend(previous_pid.map(|pid| Step::StopPrevious { pid }));
         if !is_member {
             plan.steps.push(Step::AddLearner);
+            plan.steps.extend(super::users::hand_down(self.desired.inventory, self.facts));
         }
         if !self.has_caught_up(host, &new_node) {
             plan.steps.push(Step::CatchUp);

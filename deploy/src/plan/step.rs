@@ -350,6 +350,9 @@ impl Step {
             Step::RunCommand { line, .. } => {
                 describe(Update, "run the command on one host", &format!("run {line:?}"))
             }
+            Step::DeclareUsers { is_final: false, .. } => {
+                describe(Update, "record the new users", "record the new users")
+            }
             Step::DeclareUsers { .. } => {
                 describe(Update, "record the declared users", "record the declared users")
             }

@@ -3,6 +3,9 @@
 //! The nodes' hosts record which users were declared. Only those are ever removed, so the users of
 //! `paxosctl user add` are left alone.
 
+mod change;
+mod connections;
+
 use api::messages::{Message, message};
 use api::users::{Edit, User, UserList, fingerprint};
 use hosts::{Host, Inventory};
@@ -14,8 +17,9 @@ use super::{
 use crate::artifacts::passwords::Passwords;
 use crate::digest;
 use crate::discovery::differences::Values;
-use crate::discovery::facts::{AllFacts, DeclaredUser, DeclaredUsers};
-use crate::manage::users::{Change, Connections};
+use crate::discovery::facts::{AllFacts, DeclaredUser, DeclaredUsers, Facts};
+pub use change::Change;
+pub use connections::Connections;
 
 /// The cluster's users, and the passwords that the operator has.
 #[derive(Debug, Default)]
@@ -30,14 +34,27 @@ pub fn are_declared(inventory: &Inventory, facts: &AllFacts) -> bool {
     !inventory.users.is_empty() || facts.values().any(|it| !it.installed.users.is_empty())
 }
 
+fn members<'a>(inventory: &'a Inventory, facts: &'a AllFacts) -> Vec<(&'a Host, &'a Facts)> {
+    let is_member = |host: &&Host| membership_of(host.id, facts) == Membership::Member;
+    let members = inventory.hosts.iter().filter(is_member);
+    members.filter_map(|host| Some((host, facts.get(&host.id)?))).collect()
+}
+
+fn recorded(members: &[(&Host, &Facts)]) -> DeclaredUsers {
+    members.iter().flat_map(|(_, facts)| facts.installed.users.clone()).collect()
+}
+
+/// Returns the step that gives a joining host the members' record, which must outlive their hosts.
+pub(super) fn hand_down(inventory: &Inventory, facts: &AllFacts) -> Option<Step> {
+    let users = recorded(&members(inventory, facts));
+    are_declared(inventory, facts).then_some(Step::DeclareUsers { users, is_final: true })
+}
+
 /// Returns the plan. Its notes are the differences that it leaves, and its last host stands for the
 /// cluster.
 pub fn plan(inventory: &Inventory, facts: &AllFacts, found: &Found, operator: &str) -> Plan {
-    let is_member = |host: &&Host| membership_of(host.id, facts) == Membership::Member;
-    let members = inventory.hosts.iter().filter(is_member);
-    let members = Vec::from_iter(members.filter_map(|host| Some((host, facts.get(&host.id)?))));
-    let recorded =
-        DeclaredUsers::from_iter(members.iter().flat_map(|it| it.1.installed.users.clone()));
+    let members = members(inventory, facts);
+    let recorded = recorded(&members);
     let existing = |name: &str| found.list.users.iter().find(|user| user.name == name);
     let mut plan = Plan { notes: Vec::new(), ..Plan::new(inventory, facts, Goal::Users) };
     let (mut steps, mut risks, mut declared) = (Vec::new(), Vec::new(), DeclaredUsers::new());

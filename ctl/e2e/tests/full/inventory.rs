@@ -49,7 +49,10 @@ fn init_rejects_what_ssh_would_take_for_an_option() {
 fn invalid_inventory_shows_all_errors_and_exits_with_2() {
     let (_directory, path) = initialized();
     let text = std::fs::read_to_string(&path).unwrap();
-    let text = text.replace("id = 2", "id = 1").replace("max_lag_slots", "max_lag_slot");
+    let text = text
+        .replace("[[host]]", "[[host]]\nid = 1")
+        .replacen("id = 1", "id = 2", 1)
+        .replace("max_lag_slots", "max_lag_slot");
     std::fs::write(&path, text).unwrap();
     let output = paxosctl(&["-i", &path, "user", "add", "app"]);
     assert_eq!((output.code, output.stdout.as_str()), (2, ""));

@@ -26,7 +26,7 @@ const PUBLIC: &str = "cluster.name cluster.release host.name gateway.name addres
 /// local paths, and who receives the alerts.
 const FOR_THE_OPERATOR: &str = "cluster.config cluster.binary identity_file known_hosts tls.ca \
     tls.ca_key environment rule_files scrape_config_files remote_write_files dashboard_files \
-    guard.spread mail.to no_proxy";
+    guard.spread user.name user.rules mail.to no_proxy";
 
 /// The keys of `node.toml` and `members.toml` that any output may show.
 const PUBLIC_SETTINGS: &str = "cluster cluster_uuid name data_dir client peer http election reads \
@@ -125,7 +125,10 @@ fn working_value(site: &Site, key: &Key) -> Option<String> {
         "binary" => copy("paxos-node"),
         "identity_file" => copy("id_ed25519"),
         "known_hosts" => copy("known_hosts"),
-        "environment" => file(&format!("URL=http://127.0.0.1:1/{CONTENT}\nPASSWORD={CONTENT}\n")),
+        "environment" => {
+            file(&format!("URL=http://127.0.0.1:1/{CONTENT}\nPASSWORD={CONTENT}0123456789ab\n"))
+        }
+        "rules" => format!("~{marker} +@all"),
         "slack" => "$URL".to_owned(),
         "password" => "$PASSWORD".to_owned(),
         "webhook" | "heartbeat" | "proxy" | "alertmanagers" => {

@@ -1,4 +1,4 @@
-//! Counts the connections that use each password, and detects changes that would lock clients out.
+//! Counts the connections that use each password.
 //!
 //! Each node knows only its own connections, so all nodes are queried. A compromised host can
 //! trigger an unnecessary confirmation prompt, but cannot hide the connections of other nodes.
@@ -6,25 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::format::pluralize;
-use api::users::User;
 use futures_util::future::join_all;
 
-use super::{Change, Edit, Node, Nodes, RETRY_INTERVAL, Users, users_at};
+use super::{Connections, Node, Nodes, RETRY_INTERVAL, Users, users_at};
 use crate::error::{Error, Kind, Result};
-use crate::plan::{Risk, RiskKind};
 use crate::poll::Poll;
 
 /// Maximum time to wait for an unresponsive host.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-
-#[derive(Debug, Default)]
-pub struct Connections {
-    /// The number of connections by password fingerprint, summed over all nodes that were counted.
-    counts: BTreeMap<String, u64>,
-    /// The nodes whose connections could not be counted, as a map from node name to the reason.
-    pub uncounted: BTreeMap<String, String>,
-}
 
 impl<N: Node> Nodes<N> {
     /// Sums the connections for each password across the nodes, and records which nodes were not
@@ -83,42 +72,4 @@ async fn count_once(node: &impl Node, users: &Users) -> Result<BTreeMap<String, 
         return Err(Error::new(Kind::Guard, "the node belongs to another cluster"));
     }
     Ok(users_at(node).await?.connections)
-}
-
-impl Connections {
-    /// Returns the connection count for each of the user's passwords, starting with the old
-    /// password.
-    pub fn of(&self, user: &User) -> Vec<u64> {
-        let count = |fingerprint| self.counts.get(fingerprint).copied().unwrap_or(0);
-        user.fingerprints.iter().map(count).collect()
-    }
-
-    /// Returns a lockout risk if the change removes a user or password that clients are still
-    /// using. If some node's connections could not be counted, that is also treated as a risk.
-    pub fn risk_of(&self, change: &Change) -> Option<Risk> {
-        let (name, counts) = (&change.name, self.of(change.before.as_ref()?));
-        let (count, credential, remedy) = match change.edit {
-            Edit::Remove => (counts.iter().sum(), format!("user {name}"), "another user"),
-            Edit::DropOldPassword => {
-                (*counts.first()?, format!("the old password of user {name}"), "the new password")
-            }
-            _ => return None,
-        };
-        let effect = if count > 0 {
-            let connections = pluralize(count as usize, "connection");
-            format!(
-                "closes {connections} authenticated with {credential}, and locks those clients out"
-            )
-        } else if !self.uncounted.is_empty() {
-            let nodes = Vec::from_iter(self.uncounted.keys().map(String::as_str)).join(", ");
-            format!("may lock out clients that use {credential} on {nodes}")
-        } else {
-            return None;
-        };
-        let remedy = format!(
-            "a removed password cannot be restored, so first switch the clients to {remedy}. \
-             `paxosctl user list` shows the connection counts"
-        );
-        Some(Risk { kind: RiskKind::Lockout, effect, remedy })
-    }
 }

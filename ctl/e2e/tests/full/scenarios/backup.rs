@@ -174,7 +174,7 @@ fn data_is_restored_after_a_wipe_and_after_the_loss_of_a_majority() {
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     let unconfirmed = site.ctl(inventory, &["restore", "one.paxos"]).expect(2);
     unconfirmed.prints("app (1 password)").prints("the backup's last write was");
-    let restore = ["restore", "one.paxos", "--yes", "--allow=revoked-access"];
+    let restore = ["restore", "one.paxos", "--yes", "--allow=revoked-access,lockout"];
     let output = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
     assert_eq!(output.suggested(), [&*finish], "{output:?}");

@@ -160,7 +160,7 @@ impl<'a> Operator<'a> {
         let [fetch @ .., open, restore] = &lines[..] else { panic!("{script}") };
         self.sh(&fetch.join("\n")).expect(0).prints(tag);
         self.reads_the_backup(open);
-        self.sh(&format!("{restore} --yes")).expect(0).prints("set up backups");
+        self.sh(&format!("{restore} --yes --allow lockout")).expect(0).prints("set up backups");
         self.sh("paxosctl call GET city").expect(0).prints("Gouda");
     }
 

@@ -257,6 +257,10 @@ mod long_runs {
         }
         system
             .ctl("restore all.paxos --yes --allow missing-data")
+            .expect(2)
+            .prints("--allow lockout");
+        system
+            .ctl("restore all.paxos --yes --allow missing-data,lockout")
             .expect(0)
             .prints("the cluster has a new CA");
         assert_served("n1");

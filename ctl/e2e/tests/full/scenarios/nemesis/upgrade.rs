@@ -350,7 +350,7 @@ impl Cluster {
         };
         let before = read();
         self.new_ctl(&format!("destroy --yes-destroy {}", self.site.lab.name())).expect(0);
-        self.new_ctl("restore old.paxos").expect(0);
+        self.new_ctl("restore old.paxos --allow lockout").expect(0);
         assert_eq!(self.status("n1").store_version_on_disk, self.old_version);
         assert_eq!(read(), before);
         let count = before.values().flatten().count();

@@ -194,7 +194,7 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.site().kill_node("n3");
     system.ctl("destroy -n gw --yes").expect(2).prints("--allow other-cluster");
     system.site().kill_node("n1");
-    system.ctl("restore old.paxos --yes").expect(0);
+    system.ctl("restore old.paxos --yes --allow lockout").expect(0);
     assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");
 
     let mut draining_connection = system.connect("n3");

@@ -85,13 +85,13 @@ impl Change {
         )
     }
 
-    pub(super) fn request(&self, revision: u64) -> Request {
+    pub(crate) fn request(&self, revision: u64) -> Request {
         Request::ChangeUser { revision, name: self.name.clone(), edit: self.edit.clone() }
     }
 
     /// Returns whether the change has taken effect. `user` is `None` if no user with this name
     /// currently exists.
-    pub(super) fn is_reflected_in(&self, user: Option<&User>) -> bool {
+    pub(crate) fn is_reflected_in(&self, user: Option<&User>) -> bool {
         let Some(user) = user else { return matches!(self.edit, Edit::Remove) };
         match &self.edit {
             Edit::Add { digest, .. } | Edit::AddPassword { digest } => {

@@ -1,0 +1,137 @@
+//! Upgrades, restarts, reboots, certificates and the operator lock.
+
+use std::time::Duration;
+
+use deploy::Kind;
+use deploy::plan::RiskKind::{Disconnect, Lockout, UndoRollback, UndoStop};
+
+use super::operator::Operator;
+use super::world::{BAD_RELEASE, GATEWAY};
+
+fn starts(operator: &Operator) -> Vec<u32> {
+    operator.world().machines.values().map(|machine| machine.start_count).collect()
+}
+
+fn saved_cas(operator: &Operator) -> String {
+    std::fs::read_to_string(operator.directory.path().join("demo.ca.pem")).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_release_replaces_the_running_one_node_by_node_and_is_rolled_back() {
+    let mut ann = Operator::with_cluster(3, |it| it.has_gateway = true).await;
+    ann.declared.release = 'b';
+    ann.ctl("up").await.succeeds().prints("3 nodes to restart, 1 leadership transfer");
+    ann.assert_converged().await;
+    assert_eq!(starts(&ann), [2; 4]);
+    ann.ctl("rollback").await.succeeds();
+    ann.ctl("up").await.asks(&[UndoRollback]);
+    ann.declared.release = 'a';
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_release_is_rolled_back_on_the_first_host_and_reaches_no_other() {
+    let mut ann = Operator::with_cluster(3, |it| it.has_gateway = true).await;
+    ann.declared.release = BAD_RELEASE;
+    ann.ctl("up").await.fails(Kind::Partly).prints("is running release aaaaaaaaaaaa");
+    assert_eq!(starts(&ann), [1, 3, 1, 1]);
+    ann.declared.release = 'a';
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn patch_runs_once_on_each_host_and_stops_at_the_first_failure() {
+    let ann = Operator::with_cluster(3, |_| ()).await;
+    let ran = |line: &str| {
+        let world = ann.world();
+        Vec::from_iter(
+            world.machines.values().map(|it| it.commands.iter().filter(|it| *it == line).count()),
+        )
+    };
+    ann.ctl("restart --reboot --run patch").await.succeeds();
+    assert_eq!((ran("patch"), starts(&ann)), (vec![1; 3], vec![2; 3]));
+
+    // The leader goes last.
+    ann.world().transfer_leadership(Some(3));
+    ann.ctl("restart --reboot --run fail-on-2")
+        .await
+        .fails(Kind::Partly)
+        .prints("n2: the command failed");
+    assert_eq!((ran("fail-on-2"), starts(&ann)), (vec![1, 1, 0], vec![3, 2, 2]));
+
+    ann.world().machine(3).power_off();
+    ann.wait(Duration::ZERO).await;
+    ann.ctl("restart --run late --skip-unreachable").await.fails(Kind::Guard);
+    assert_eq!(ran("late"), [0; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopped_node_stays_stopped_through_a_reboot_and_up_asks_before_it_starts() {
+    let ann = Operator::with_cluster(5, |_| ()).await;
+    ann.ctl("stop -n n2").await.succeeds();
+    ann.ctl("restart --reboot")
+        .await
+        .succeeds()
+        .prints("an operator stopped n2, so it stays stopped");
+    assert!(ann.world().machine(2).process.is_none());
+    ann.ctl("up").await.asks(&[UndoStop]);
+    ann.ctl("up --allow undo-stop").await.succeeds();
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_and_reboot_of_a_gateway_with_clients_are_risks() {
+    let ann = Operator::with_cluster(3, |it| it.has_gateway = true).await;
+    for line in ["restart", "restart -n gw", "restart --reboot -n gw"] {
+        ann.ctl(line).await.asks(&[Disconnect]);
+    }
+    assert_eq!(ann.world().machine(GATEWAY).start_count, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_operator_fails_on_the_lock_or_waits_and_plans_again() {
+    let ann = Operator::with_cluster(3, |_| ()).await;
+    let bob = ann.colleague();
+    let later = async |line| {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        bob.ctl(line).await
+    };
+    let (first, second) = tokio::join!(ann.ctl("restart"), later("restart"));
+    first.succeeds();
+    second.fails(Kind::Lock).prints("ann has held the lock");
+    let (first, second) = tokio::join!(ann.ctl("restart"), later("restart --lock-wait"));
+    [first, second].into_iter().for_each(|outcome| drop(outcome.succeeds()));
+    assert_eq!(starts(&ann), [4; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_replacement_of_the_ca_is_resumed() {
+    let ann =
+        Operator::with_cluster(3, |it| (it.has_gateway, it.tls) = (true, Some(Vec::new()))).await;
+    ann.world().machine(GATEWAY).power_off();
+    ann.ctl("up --new-ca").await.fails(Kind::Ssh);
+    let given_to_clients = saved_cas(&ann);
+    assert_eq!(given_to_clients.matches("BEGIN").count(), 2);
+    ann.world().machine(GATEWAY).power_on();
+    ann.ctl("up --new-ca").await.succeeds().prints("finishes the replacement");
+    assert_eq!(saved_cas(&ann), given_to_clients);
+    ann.ctl("up").await.asks(&[Lockout]);
+    ann.ctl("up --allow lockout").await.succeeds();
+    assert!(given_to_clients.starts_with(&saved_cas(&ann)) && given_to_clients != saved_cas(&ann));
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn addresses_become_names_and_a_removed_name_leaves_the_certificates() {
+    let names = Some(vec!["db.example", "old.example"]);
+    let mut ann = Operator::with_cluster(3, |it| (it.has_gateway, it.tls) = (true, names)).await;
+    for uses_names in [true, false, true] {
+        ann.declared.uses_names = uses_names;
+        ann.ctl("up").await.succeeds();
+        ann.assert_converged().await;
+    }
+    ann.declared.tls = Some(vec!["db.example"]);
+    ann.ctl("up").await.asks(&[Lockout]).prints("clients that connect to old.example (");
+    ann.ctl("up --allow lockout").await.succeeds();
+    ann.assert_converged().await;
+}
