@@ -68,6 +68,14 @@ impl History {
         }
     }
 
+    /// Moves all nodes but the first, and upgrades them.
+    fn move_and_upgrade(&mut self) {
+        for index in 1..self.ann.declared.nodes.len() {
+            self.ann.declared.nodes[index] = self.new_node();
+        }
+        self.ann.declared.release = 'd';
+    }
+
     fn edit_users(&mut self) {
         let (name, kind) =
             (*["app", "jobs"].choose(&mut self.random).unwrap(), self.random.random_range(0..5));
@@ -92,6 +100,9 @@ impl History {
         }
         if self.chance(30) {
             self.ann.declared.release = *['a', 'b', 'c'].choose(&mut self.random).unwrap();
+        }
+        if self.chance(10) {
+            self.move_and_upgrade();
         }
         if self.chance(10) {
             self.ann.declared.preset = "wan";
@@ -310,7 +321,7 @@ fn random_edits_commands_and_faults_break_no_guarantee() {
 fn each_broken_rule_is_detected() {
     for rule in Rule::ALL {
         deploy::break_rules(&[rule]);
-        let seed = (0..400).find(|seed| failure_of(*seed).is_some());
+        let seed = (0..120).find(|seed| failure_of(*seed).is_some());
         println!("mutant: {rule:?} {seed:?}");
     }
 }

@@ -11,6 +11,8 @@ use e2e::binaries::paxosctl_binary;
 pub(crate) fn paxosctl(args: &[&str]) -> CommandOutput {
     let mut command = Command::new("timeout");
     command.args(["60", paxosctl_binary()]).args(args).env_remove("PAXOS_INVENTORY");
+    // `init` saves a password in the home directory.
+    command.env("HOME", env!("CARGO_TARGET_TMPDIR"));
     CommandOutput::of(command.output().unwrap())
 }
 

@@ -132,7 +132,6 @@ mod long_runs {
         ctl("member rebuild n1 --yes").expect(7).prints("a quorum needs 2 other caught-up voters");
         ctl("start").expect(0);
         ctl("member rebuild n1").expect(2).prints("is mounted");
-        assert_eq!(fs::read_to_string(&inventory).unwrap(), text);
         ctl("member rebuild n1 --yes").expect(0).prints("redundancy restored");
         ctl("member rebuild n1 --yes").expect(0).prints("No changes");
 
@@ -149,10 +148,7 @@ mod long_runs {
             |_, _| (),
         )
         .expect(0);
-        assert_eq!(
-            fs::read_to_string(&inventory).unwrap(),
-            text.replace("id = 1", "id = 4").replace("id = 2", "id = 5")
-        );
+        assert_eq!(fs::read_to_string(&inventory).unwrap(), text);
         site.lab.output("n2", "ls /var/lib/paxos/replaced-*/journal/segment-*").unwrap();
         site.ctl(&inventory, &HEALTHY).expect(0).prints("can lose 1 node");
         ctl("call -n n2 GET k").expect(0).prints("kept");

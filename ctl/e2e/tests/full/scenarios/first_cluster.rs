@@ -67,8 +67,9 @@ fn start_page_leads_to_a_cluster_with_a_user_a_gateway_alerts_and_backups() {
         .replace("ubuntu@10.0.0.30", &login("n5"))
         .replace("--trust", "--trust --yes");
     assert!(!deploy.contains("ubuntu@"), "only lab hosts may be contacted: {deploy}");
-    let output = run(&site, &deploy).stdout;
-    let password = output.lines().last().unwrap();
+    run(&site, &deploy);
+    let saved = run(&site, "cat ~/.config/paxos/users-*.env").stdout;
+    let password = saved.split_once("APP_PASSWORD=").unwrap().1.trim().trim_matches('\'');
 
     let inbox = Inbox::on(&site, "n5");
     let url = |path: &str| format!("http://{}/{path}", inbox.web);

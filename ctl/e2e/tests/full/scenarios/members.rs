@@ -4,6 +4,7 @@
 //! The tests check that clients get only retryable errors, that no write is lost, and that a
 //! removed node never votes again. They print the longest gap between acknowledged writes.
 
+mod edits;
 mod interrupted;
 
 use std::fs;
@@ -61,12 +62,13 @@ impl Cluster {
         fs::write(&self.inventory, self.text() + &host).unwrap();
     }
 
-    /// Checks that several commands succeed and print `words`, which describe a difference between
-    /// the inventory and the membership.
+    /// Checks that `status` and `up` print `words`, which describe a difference that `up` cannot
+    /// remove.
     fn expect_all_commands_report(&self, words: &str) {
-        for verb in [&["up", "--dry-run"][..], &["up"], &HEALTHY, &["status", "-o", "wide"]] {
+        for verb in [&["up", "--dry-run"][..], &HEALTHY, &["status", "-o", "wide"]] {
             self.ctl(verb).expect(0).prints(words);
         }
+        self.ctl(&["up"]).expect(9).prints(words);
     }
 
     fn members(&self) -> serde_json::Value {
@@ -287,10 +289,10 @@ fn removal_warns_if_a_learner_has_not_persisted_it() {
     }
 }
 
-/// Loses the host of n3, and adds n4, whose ssh key is unknown, to the inventory. Then follows the
-/// hints. If `is_deleted`, the operator has already deleted n3 from the inventory.
-fn follow_the_advice_for_a_lost_host(purpose: &str, is_deleted: bool) {
-    let Some(cluster) = Cluster::new(purpose, 4, 3) else { return };
+/// Loses the host of n3, and puts n4, whose ssh key is unknown, in its place in the inventory. Then
+/// follows the hints.
+fn follow_the_advice_for_a_lost_host() {
+    let Some(cluster) = Cluster::new("lost", 4, 3) else { return };
     let ctl = |line: &str| cluster.ctl(&Vec::from_iter(line.split(' ')));
     ctl("member lead n1").expect(0);
     cluster.site.lab.power_off("n3").unwrap();
@@ -306,33 +308,20 @@ fn follow_the_advice_for_a_lost_host(purpose: &str, is_deleted: bool) {
     let keys = fs::read_to_string(&known_hosts).unwrap();
     let keys = keys.split_inclusive('\n').filter(|line| !line.contains(&n4));
     fs::write(&known_hosts, String::from_iter(keys)).unwrap();
-    if is_deleted {
-        let text = hosts::edit::remove_host(&cluster.text(), "n3").unwrap();
-        fs::write(&cluster.inventory, text).unwrap();
-    }
+    let text = hosts::edit::remove_host(&cluster.text(), "n3").unwrap();
+    fs::write(&cluster.inventory, text).unwrap();
     cluster.write_host("n4", 4, "n4", "");
 
-    let (trust, replace) = ("check --trust -n n4", "member replace n3 n4");
-    let output = ctl(&format!("{replace} --yes")).expect(3).never_prints("delete its");
-    assert_eq!(output.suggested(), [trust]);
+    let trust = "check --trust -n n4";
+    assert_eq!(ctl("up --yes").expect(3).never_prints("delete its").suggested(), [trust]);
     ctl(&format!("{trust} --yes")).expect(0).never_prints("firewall");
-    let output = ctl("up --yes").expect(if is_deleted { 0 } else { 3 }).prints(replace);
-    output.never_prints("member add").never_prints("member remove");
-    let with_inventory = format!("-i {} {replace}`", cluster.inventory.display());
-    ctl("member add n4 --dry-run").expect(0).prints(&with_inventory);
-    ctl(&format!("{replace} --yes")).expect(0).prints("redundancy restored: 3 of 3 voters");
-    ctl("up").expect(0);
+    ctl("up --yes").expect(2).prints("removes n3 (id 3)").prints("--allow remove-member");
+    ctl("up --yes --allow remove-member").expect(0);
     assert_eq!(cluster.voters(), ["n1", "n2", "n4"]);
 }
 
 mod long_runs {
     use super::*;
-
-    #[test]
-    #[ignore = "long run"]
-    fn advice_for_a_lost_host_that_is_still_in_the_inventory_leads_to_its_replacement() {
-        follow_the_advice_for_a_lost_host("lost", false);
-    }
 
     /// Three hosts are replaced by three others: first the leader, then a running follower, then a
     /// dead one.
@@ -386,16 +375,13 @@ mod long_runs {
         let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
         // The inventory does not contain n4, so the error shows the lines to add.
         let output = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
-        output.prints("error[USAGE] n4").prints("[[host]]").prints("id = 4");
+        output.prints("error[USAGE] n4").prints("[[host]]");
         cluster.ctl(&["member", "remove", "n9", "--yes"]).expect(2).prints("n3 (id 3)");
         cluster.ctl(&["member", "remove", "n3"]).expect(2).prints("--yes");
 
-        // n4 is in the inventory, but is not a member yet. `up` must not start it, and every
-        // command must explain how to add it.
+        // n4 is in the inventory, but is not a member yet.
         cluster.write_host("n4", 4, "n4", "role = \"learner\"\n");
-        cluster.expect_all_commands_report("member add n4");
-        assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
-        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).prints("member add n4");
+        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).prints("n4");
         cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("not a member").prints("voter");
         cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
 
@@ -446,7 +432,7 @@ mod long_runs {
         // While all nodes are stopped, no node can tell `up` that n3 was removed. `up` must still
         // not start n3 (PITFALLS 91).
         cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
-        cluster.ctl(&["up"]).expect(0).prints("n3 (id 3) was removed");
+        cluster.ctl(&["up"]).expect(9).prints("n3 (id 3) was removed");
         assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
         cluster
             .ctl(&["up", "--dry-run", "--detailed-exitcode"])
@@ -482,7 +468,7 @@ mod long_runs {
     #[test]
     #[ignore = "long run"]
     fn advice_for_a_lost_host_that_left_the_inventory_leads_to_its_replacement() {
-        follow_the_advice_for_a_lost_host("deleted", true);
+        follow_the_advice_for_a_lost_host();
     }
 
     /// PITFALLS 113: only n3 and n5 are left. Together they are a quorum, but n3 was stopped when
