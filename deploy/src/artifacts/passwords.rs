@@ -7,9 +7,9 @@ use hosts::Inventory;
 use crate::artifacts::environment;
 use crate::error::{Error, Result};
 
-/// The nodes check passwords with a fast hash, so only the length protects against guessing.
-const CHARS_MIN: usize = 20;
-const DIFFERENT_CHARS_MIN: usize = 8;
+/// The nodes accept no other format, because only 256 random bits make their fast hash safe.
+const HEX_DIGITS: usize = 64;
+const DIFFERENT_DIGITS_MIN: usize = 10;
 
 /// The passwords of each user, by name.
 pub type Passwords = BTreeMap<String, Vec<String>>;
@@ -25,6 +25,7 @@ pub fn read(inventory: &Inventory) -> Result<Passwords> {
         for variable in &user.passwords {
             let cause = match variables.get(variable) {
                 None => "is not defined",
+                Some(password) if !has_node_format(password) => "does not have 64 hex digits",
                 Some(password) if is_weak(password) => "is too easy to guess",
                 // A password without a user name would match either user.
                 Some(password) if !seen.insert(password) => "is the same as another password",
@@ -35,20 +36,21 @@ pub fn read(inventory: &Inventory) -> Result<Passwords> {
             };
             return Err(Error::usage(format!("cannot use the password of user {}", user.name))
                 .because(format!("{variable} in {} {cause}", path.display()))
-                .hint(format!(
-                    "set it to at least {CHARS_MIN} random characters, such as the output of \
-                     `openssl rand -hex 32`"
-                )));
+                .hint("set it to the output of `openssl rand -hex 32`"));
         }
     }
     Ok(passwords)
 }
 
+fn has_node_format(password: &str) -> bool {
+    password.len() == HEX_DIGITS && password.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
 fn is_weak(password: &str) -> bool {
-    let chars = Vec::from_iter(password.chars());
+    let digits = password.as_bytes();
     let repeats =
-        (1..=chars.len() / 2).any(|period| chars[period..] == chars[..chars.len() - period]);
-    chars.len() < CHARS_MIN || BTreeSet::from_iter(&chars).len() < DIFFERENT_CHARS_MIN || repeats
+        (1..=digits.len() / 2).any(|period| digits[period..] == digits[..digits.len() - period]);
+    BTreeSet::from_iter(digits).len() < DIFFERENT_DIGITS_MIN || repeats
 }
 
 #[cfg(test)]
@@ -56,10 +58,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_monotonous_and_repeated_passwords_are_weak() {
-        for password in ["", "Tr0ub4dor&3", "aaaabbbbccccddddeeeefff", "password12password12pass"] {
-            assert!(is_weak(password), "{password}");
+    fn only_random_hex_digits_make_a_password() {
+        let random = crate::digest::of_bytes(b"any");
+        assert!(has_node_format(&random) && !is_weak(&random));
+        for other in ["", "correct horse battery staple", &random[1..], &random.replace('a', "g")] {
+            assert!(!has_node_format(other), "{other}");
         }
-        assert!(!is_weak("9f2c41d07be35a68c1e4"));
+        for weak in ["0123456789abcdef".repeat(4), format!("{:064}", 1234)] {
+            assert!(has_node_format(&weak) && is_weak(&weak), "{weak}");
+        }
     }
 }

@@ -47,7 +47,6 @@ pub(crate) const INVENTORY: Allowlist = Allowlist(&[
     (Show, "monitoring", "scrape_interval"),
     (Show, "monitoring.host", "retention"),
     (Show, "backup", "every"),
-    (Show, "user", "name"),
 ]);
 
 /// For `node.toml` and `members.toml`.

@@ -35,10 +35,14 @@ const PUBLIC_SETTINGS: &str = "cluster cluster_uuid name data_dir client peer ht
 /// The marker in comments, in referenced files and in the data.
 const CONTENT: &str = "zqcontent";
 
+/// The password of the declared user, which cannot contain a marker.
+const PASSWORD: &str = "ddc25bbefe864776d522e325fad9d40c26a4a0cf41d1b600117d58abe8d92f62";
+
 #[track_caller]
 fn assert_hidden<'a>(place: &str, text: &str, keys: impl IntoIterator<Item = &'a Key>) {
     let markers = keys.into_iter().map(|key| (key.path(), key.marker()));
-    for (path, marker) in markers.chain([("a file or comment".to_owned(), CONTENT.to_owned())]) {
+    let in_files = [CONTENT, PASSWORD].map(|it| ("a file or comment".to_owned(), it.to_owned()));
+    for (path, marker) in markers.chain(in_files) {
         let line = text.lines().find(|line| line.contains(&marker));
         assert_eq!(line, None, "{place} shows the string in {path}");
     }
@@ -126,10 +130,11 @@ fn working_value(site: &Site, key: &Key) -> Option<String> {
         "identity_file" => copy("id_ed25519"),
         "known_hosts" => copy("known_hosts"),
         "environment" => {
-            file(&format!("URL=http://127.0.0.1:1/{CONTENT}\nPASSWORD={CONTENT}0123456789ab\n"))
+            file(&format!("URL=http://127.0.0.1:1/{CONTENT}\nPASSWORD={CONTENT}\nHEX={PASSWORD}\n"))
         }
         "rules" => format!("~{marker} +@all"),
         "slack" => "$URL".to_owned(),
+        "password" if key.is_in("user.password") => "$HEX".to_owned(),
         "password" => "$PASSWORD".to_owned(),
         "webhook" | "heartbeat" | "proxy" | "alertmanagers" => {
             format!("http://127.0.0.1:1/{marker}")

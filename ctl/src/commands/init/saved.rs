@@ -201,6 +201,8 @@ fn sanitize_inventory(inventory: &str, preset: Option<&str>) -> Result<SavedInve
     // Drop `[backup]`, because it specifies a command that runs on all hosts, and a local file that
     // is sent to them.
     omitted.extend(inventory.remove("backup").map(|_| "backup".to_owned()));
+    // A host must not choose the users' permissions either.
+    omitted.extend(inventory.remove("user").map(|_| "user".to_owned()));
     omitted.sort();
     omitted.dedup();
     let cluster =

@@ -11,8 +11,8 @@ use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use crate::make_target::checkout;
 use crate::scenarios::services::system::System;
 
-const OLD: &str = "6f1d0c9be27a4358d1e0";
-const NEW: &str = "b83a57e40c61f92d7ac5";
+const OLD: &str = "bf44d13aa531984419e153fca024ccd089b5f2d5b252fdb1536a3e1ff81d2c7b";
+const NEW: &str = "dacd2872aee7c15ba9df22259fcc210b7bc710023dbeccc7fe26b7cd0625c89e";
 
 struct Project {
     system: System,
