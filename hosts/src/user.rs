@@ -42,7 +42,7 @@ pub(crate) fn read(root: &Section<'_>, has_file: bool) -> Vec<User> {
 fn read_one(table: &Section<'_>) -> Option<User> {
     table.require(&["name", "password"]);
     let name = table.parsed("name", word);
-    let rules = table.parsed("rules", |text| -> Parsed<_> { Ok(normalize_rules(text)?) });
+    let rules = table.parsed("rules", parse_rules);
     let passwords = match table.get("password")?.as_str() {
         Some(_) => vec![table.parsed("password", variable_name)?],
         None => table.list("password", variable_name)?,
@@ -52,4 +52,15 @@ fn read_one(table: &Section<'_>) -> Option<User> {
         rules: rules.unwrap_or_else(|| ALL_PERMISSIONS.to_owned()),
         passwords,
     })
+}
+
+/// Only the nodes know the command names. A pasted line of an ACL file must fail here, because plans
+/// show the rules.
+fn parse_rules(text: &str) -> Parsed<String> {
+    if text.split_whitespace().any(|rule| rule.starts_with(['>', '<', '#', '!'])) {
+        return Err(
+            "rules cannot set a password: remove the rule that starts with >, <, # or !".into()
+        );
+    }
+    Ok(normalize_rules(text)?)
 }

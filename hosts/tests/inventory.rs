@@ -462,6 +462,11 @@ fn invalid_user_is_rejected_without_showing_its_password() {
     assert_eq!(valid.users[0].passwords, ["OLD", "NEW"]);
     for (environment, users, error) in [
         (file, "{ name = 'app', password = 'hunter2' }", "secrets must stay out of the inventory"),
+        (
+            file,
+            "{ name = 'a', password = '$A', rules = 'on >hunter2 ~*' }",
+            "cannot set a password",
+        ),
         (file, "{ name = 'app', password = [] }", "one or two passwords"),
         (file, "{ name = 'app', password = ['$A', '$B', '$C'] }", "one or two passwords"),
         (file, "{ name = 'a', password = '$A' }, { name = 'a', password = '$B' }", "two users"),

@@ -4,17 +4,18 @@
 //! - A host has the id of the node that is installed on it, or else of the member with its name.
 //! - A blank machine that has a member's name but another address is that member's successor.
 //! - A new node gets an id that the cluster has never used.
-//! - An `id` in the inventory holds until `member rebuild` gives the host a higher one.
+//! - An `id` in the inventory holds until `member rebuild` gives the host a higher one. A new host
+//!   that declares this higher id gets an unused one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::status::{Configuration, NodeStatus};
+use api::status::{Configuration, Member, NodeStatus};
 use hosts::{Host, Inventory};
 use rules::rule;
 
 use crate::discovery::cluster_state;
 use crate::discovery::facts::{self, Data, Facts};
-use crate::remote::fleet::{Fleet, Member};
+use crate::remote::fleet::{self, Fleet};
 
 /// What one host knows about ids.
 #[derive(Clone, Debug, Default)]
@@ -51,10 +52,12 @@ impl From<&Facts> for Witness {
 
 /// Asks the hosts of `fleet`, and sets the ids in both `inventory` and `fleet`.
 pub async fn identify(inventory: &mut Inventory, fleet: &mut Fleet) {
-    let ask = async |member: Member| match cluster_state::read_one(member.clone()).await?.status() {
-        Some(status) => Ok(Witness::from(status)),
-        None => Ok(Witness::from(&facts::read(&member).await?)),
-    };
+    let ask =
+        async |member: fleet::Member| match cluster_state::read_one(member.clone()).await?.status()
+        {
+            Some(status) => Ok(Witness::from(status)),
+            None => Ok(Witness::from(&facts::read(&member).await?)),
+        };
     // The command's next request to a failing host reports its error.
     let (found, _) = fleet.gather(ask).await;
     assign(
@@ -70,7 +73,9 @@ pub fn assign(inventory: &mut Inventory, witnesses: &BTreeMap<String, Witness>) 
     let newest = configurations.filter(|it| !it.members.is_empty()).max_by_key(|it| it.number);
     let live = newest.cloned().unwrap_or_default();
     let hosts = &inventory.hosts;
-    let mut ids = Vec::from_iter(hosts.iter().map(|host| host.declared_id));
+    let declared_id =
+        |host: &Host| host.declared_id.filter(|_| !is_id_taken(host, hosts, witnesses, &live));
+    let mut ids = Vec::from_iter(hosts.iter().map(declared_id));
     for source in [installed_id, member_id] {
         for (index, host) in hosts.iter().enumerate() {
             let unknown = Witness::default();
@@ -94,6 +99,26 @@ pub fn assign(inventory: &mut Inventory, witnesses: &BTreeMap<String, Witness>) 
     }
 }
 
+/// Returns whether another host has got the declared id of this new one from `paxosctl`.
+fn is_id_taken(
+    host: &Host,
+    hosts: &[Host],
+    witnesses: &BTreeMap<String, Witness>,
+    live: &Configuration,
+) -> bool {
+    let id = host.declared_id;
+    let installed = |host: &Host| witnesses.get(&host.name).and_then(|it| it.id);
+    let holds_id = |other: &Host| match id.and_then(|id| live.member(id)) {
+        Some(member) => member.name == other.name,
+        None => installed(other) == id,
+    };
+    let has_left_own_id = |other: &Host| {
+        other.declared_id < id && other.declared_id.is_none_or(|own| live.member(own).is_none())
+    };
+    installed(host).is_none_or(|own| Some(own) > id)
+        && hosts.iter().any(|other| has_left_own_id(other) && holds_id(other))
+}
+
 /// Returns the id of the node on the host, unless that is evidently another node.
 fn installed_id(host: &Host, own: &Witness, hosts: &[Host], live: &Configuration) -> Option<u32> {
     let id = own.id.filter(|id| *id != Host::NO_ID)?;
@@ -109,9 +134,16 @@ fn installed_id(host: &Host, own: &Witness, hosts: &[Host], live: &Configuration
     ((has_own_name || is_renamed) && !is_taken && !(is_removed && own.is_blank)).then_some(id)
 }
 
-/// Returns the id of the newest member with the host's name.
-fn member_id(host: &Host, own: &Witness, _: &[Host], live: &Configuration) -> Option<u32> {
-    let member = live.members.iter().filter(|it| it.name == host.name).max_by_key(|it| it.id)?;
+/// Returns the id of the newest member with the host's name. A member keeps its name when its host is
+/// renamed, so an unreachable host is also recognized by its address.
+fn member_id(host: &Host, own: &Witness, hosts: &[Host], live: &Configuration) -> Option<u32> {
+    let is_renamed = |member: &&Member| {
+        (host.declared_id, own.id, own.is_blank) == (None, None, false)
+            && member.peer == host.peer_endpoint()
+            && hosts.iter().all(|other| other.name != member.name)
+    };
+    let named = live.members.iter().filter(|it| it.name == host.name).max_by_key(|it| it.id);
+    let member = named.or_else(|| live.members.iter().find(is_renamed))?;
     let is_successor = match host.declared_id {
         Some(id) => live.member(id).is_none() && !live.removed.contains(&id),
         None => own.is_blank && member.peer != host.peer_endpoint(),

@@ -65,6 +65,7 @@ impl<'a, O: Operator> Driver<'a, '_, O> {
     /// Plans each change as if the earlier ones were done, and leaves their result in `facts`.
     fn draft_members(&self, facts: &mut AllFacts) -> Result<Vec<GroupPlan<'a>>> {
         let inventory = self.request.desired.inventory;
+        listed::ensure_new_hosts_are_free(inventory, facts)?;
         let is_selected = |id| self.request.selected.iter().any(|host| host.id == id);
         let is_possible = |edit: &Edit| {
             edit.joining().is_none_or(|id| is_selected(id) && facts.contains_key(&id))

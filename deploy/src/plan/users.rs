@@ -85,7 +85,8 @@ pub fn plan(inventory: &Inventory, facts: &AllFacts, found: &Found, operator: &s
             && !declared.contains_key(name)
         {
             risks.extend(lockout_risk(name, &[Edit::Remove], found));
-            steps.extend(step(name, vec![Edit::Remove]));
+            // Removals come first, because a renamed user keeps its password.
+            steps.splice(0..0, step(name, vec![Edit::Remove]));
         }
     }
 
@@ -175,7 +176,11 @@ fn step(name: &str, edits: Vec<Edit>) -> Option<Step> {
 /// Only the last step of a rotation removes a password unasked, and only if no client uses it.
 fn lockout_risk(name: &str, edits: &[Edit], found: &Found) -> Option<Risk> {
     let first = Change::plan(name, edits.first()?.clone(), &found.list).ok()?;
-    let adds_password = edits.iter().any(|edit| matches!(edit, Edit::AddPassword { .. }));
+    let added = edits.iter().find_map(|edit| match edit {
+        Edit::AddPassword { digest } => Some(fingerprint(digest)),
+        _ => None,
+    });
+    let older = first.before.as_ref().and_then(|user| user.fingerprints.first());
     let drop = Change { edit: Edit::DropOldPassword, ..first.clone() };
     let (effect, remedy) = if edits == [Edit::Remove] {
         (
@@ -184,7 +189,12 @@ fn lockout_risk(name: &str, edits: &[Edit], found: &Found) -> Option<Risk> {
         )
     } else if !edits.contains(&Edit::DropOldPassword) {
         return first.default_user_risk(&found.list);
-    } else if adds_password {
+    } else if added.is_some() && added.as_ref() == older {
+        (
+            format!("closes all connections of user {name}, and removes its newer password"),
+            "only the older password can be removed, so it is removed and added again",
+        )
+    } else if added.is_some() {
         let remedy = r#"check that your secrets are current. To change a password without an outage, list both first: password = ["$OLD", "$NEW"]"#;
         (format!("replaces a password of user {name}, and locks out its clients"), remedy)
     } else {

@@ -90,7 +90,7 @@ async fn stale_inventory_neither_removes_a_new_member_nor_brings_a_removed_one_b
 }
 
 #[tokio::test(start_paused = true)]
-async fn up_fails_while_a_difference_remains() {
+pub(super) async fn up_fails_while_a_difference_remains() {
     let mut ann = Operator::with_cluster(3, |_| ()).await;
     ann.declared.nodes[2].is_learner = true;
     ann.ctl("up").await.fails(Kind::Partly).prints("a voter cannot be demoted");
@@ -161,4 +161,53 @@ async fn hosts_keep_their_nodes_when_they_are_reordered_or_renamed() {
     ann.ctl("up").await.succeeds();
     assert!(!ann.ctl("up --dry-run").await.succeeds().has_differences);
     assert_eq!(ids(&ann), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renamed_host_is_recognized_while_it_is_off_and_can_be_rebuilt() {
+    let mut ann = Operator::with_cluster(3, |_| ()).await;
+    ann.declared.nodes[2].name = "db3".to_owned();
+    ann.ctl("up").await.succeeds();
+    ann.world().machine(3).power_off();
+    ann.wait(Duration::ZERO).await;
+    let problems = format!("{:?}", ann.status().problems);
+    assert!(problems.contains("db3") && !problems.contains("not a member"), "{problems}");
+    ann.world().machine(3).disk = None;
+    ann.world().machine(3).power_on();
+    ann.ctl("member rebuild db3 --allow missing-data").await.succeeds();
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_host_that_declares_the_id_of_a_rebuilt_node_gets_another() {
+    let number = |it: &mut Node| it.id = Some(it.machine.into());
+    let mut ann = Operator::with_cluster(3, |it| it.nodes.iter_mut().for_each(number)).await;
+    ann.ctl("stop -n n2").await.succeeds();
+    ann.ctl("member rebuild n2 --allow intact-data").await.succeeds();
+    ann.declared.nodes.push(Node { id: Some(4), ..node(4) });
+    for line in ["up", "stop --all", "up"] {
+        ann.ctl(line).await.succeeds();
+    }
+    assert_eq!(ids(&ann), [1, 3, 4, 5]);
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_that_have_slipped_to_other_machines_are_rejected() {
+    let mut ann = Operator::with_cluster(3, |_| ()).await;
+    ann.declared.nodes[2].machine = 9;
+    ann.declared.nodes.push(Node { machine: 3, ..node(4) });
+    let outcome = ann.ctl(UP).await.fails(Kind::Guard).prints("has the data of the member n3");
+    assert_eq!((outcome.suggested(), ids(&ann)), (Vec::new(), vec![1, 2, 3]));
+}
+
+#[tokio::test(start_paused = true)]
+pub(super) async fn new_host_gets_no_removed_id() {
+    let mut ann = Operator::with_cluster(3, |_| ()).await;
+    for learner in [Some(4), None, Some(5)] {
+        ann.declared.nodes.truncate(3);
+        ann.declared.nodes.extend(learner.map(|it| Node { is_learner: true, ..node(it) }));
+        ann.ctl(UP).await.succeeds();
+    }
+    assert_eq!(ids(&ann), [1, 2, 3, 5]);
 }

@@ -213,6 +213,11 @@ impl World {
         if revision != list.revision {
             return Err((1, "the users have changed"));
         }
+        if let Edit::Add { digest, .. } | Edit::AddPassword { digest } = &edit
+            && list.users.iter().any(|user| user.fingerprints.contains(&fingerprint(digest)))
+        {
+            return Err((3, "this password is already in use"));
+        }
         list.revision += 1;
         let index = list.users.iter().position(|user| user.name == name);
         let mut locks_out = false;

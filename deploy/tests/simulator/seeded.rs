@@ -9,7 +9,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use api::users::User as StoredUser;
-use deploy::Rule;
 use deploy::plan::RiskKind;
 use monitoring::health::Health;
 use rand::rngs::SmallRng;
@@ -133,13 +132,18 @@ impl History {
             1 => "restart --reboot -n n1 --run patch".to_owned(),
             2 => "rollback".to_owned(),
             3 => format!("stop -n {some_name}"),
-            4 if self.chance(50) => "stop --all".to_owned(),
+            4 => {
+                // A stopped cluster cannot tell the next `up` its members.
+                self.edit_members();
+                "stop --all".to_owned()
+            }
             5 | 6 => self.lose_hardware().unwrap_or_else(|| "up".to_owned()),
             kind => {
                 self.edit();
                 match kind {
                     7 => "up".to_owned(),
                     8 => "up --skip-unreachable --allow remove-member".to_owned(),
+                    9..=11 => "up --allow remove-member".to_owned(),
                     _ => "up --allow remove-member,lockout".to_owned(),
                 }
             }
@@ -219,21 +223,22 @@ impl History {
         panic!("the hints do not lead to the declared state");
     }
 
-    /// Connects clients with each user's first password, and adds a user without `paxosctl up`.
+    /// Connects clients with each user's first password.
     fn use_cluster(&mut self) {
         let mut world = self.ann.world();
         let cluster = world.cluster.as_mut().expect("the cluster has settled");
         cluster.passwords_in_use =
             self.ann.declared.users.values().map(|it| fingerprint_of(it.passwords[0])).collect();
-        if cluster.users.revision == 0 {
-            cluster.users.revision += 1;
-            let (name, rules) = ("by-hand".to_owned(), "+@all".to_owned());
-            cluster.users.users.push(StoredUser {
-                name,
-                rules,
-                fingerprints: vec![fingerprint_of(0)],
-            });
-        }
+    }
+
+    /// Stands for `paxosctl user add`.
+    fn add_user_by_hand(&self) {
+        let mut world = self.ann.world();
+        let list = &mut world.cluster.as_mut().expect("the cluster has settled").users;
+        let (name, rules) = ("by-hand".to_owned(), "+@all".to_owned());
+        list.users.push(StoredUser { name, rules, fingerprints: vec![fingerprint_of(0)] });
+        list.users.sort_by(|one, other| one.name.cmp(&other.name));
+        list.revision += 1;
     }
 
     async fn play(&mut self) {
@@ -242,9 +247,13 @@ impl History {
         if self.chance(25) {
             self.ann.declared.nodes.iter_mut().for_each(|it| it.id = Some(it.machine.into()));
         }
+        if self.chance(50) {
+            self.edit_users();
+        }
         self.run("up", true).await;
         self.settle().await;
         self.use_cluster();
+        self.add_user_by_hand();
         self.is_settled = true;
         for round in 1..=ROUNDS {
             if self.is_settled && (self.bob.is_none() || self.chance(30)) {
@@ -268,7 +277,7 @@ impl History {
 }
 
 /// Returns the log of the seed's history if it breaks a guarantee.
-fn failure_of(seed: u64) -> Option<String> {
+pub(super) fn failure_of(seed: u64) -> Option<String> {
     let mut random = SmallRng::seed_from_u64(seed);
     let count = *[1, 3, 3, 3, 3, 5].choose(&mut random).unwrap();
     let mut history = History {
@@ -315,13 +324,4 @@ fn random_edits_commands_and_faults_break_no_guarantee() {
         "{}\n`FROM=N SEEDS=1` repeats a seed",
         failures.join("\n\n======\n")
     );
-}
-
-#[test]
-fn each_broken_rule_is_detected() {
-    for rule in Rule::ALL {
-        deploy::break_rules(&[rule]);
-        let seed = (0..120).find(|seed| failure_of(*seed).is_some());
-        println!("mutant: {rule:?} {seed:?}");
-    }
 }

@@ -21,7 +21,7 @@ fn connect_clients(operator: &Operator, password: u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rotation_asks_only_while_clients_use_the_old_password() {
+pub(super) async fn rotation_asks_only_while_clients_use_the_old_password() {
     let mut ann = cluster_with_app().await;
     connect_clients(&ann, 1);
     set_passwords(&mut ann, &[2]);
@@ -76,4 +76,24 @@ async fn adding_the_user_default_beside_others_is_a_risk() {
     let mut ann = cluster_with_app().await;
     ann.declared.users.insert("default", User { rules: "+@all", passwords: vec![2] });
     ann.ctl("up").await.asks(&[Lockout]).prints("password without its name");
+}
+
+#[tokio::test(start_paused = true)]
+async fn renamed_user_keeps_its_password() {
+    let mut ann = cluster_with_app().await;
+    let user = ann.declared.users.remove("app").unwrap();
+    ann.declared.users.insert("admin", user);
+    ann.ctl("up --allow lockout").await.succeeds();
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_rotation_says_that_it_closes_the_connections() {
+    let mut ann = cluster_with_app().await;
+    set_passwords(&mut ann, &[1, 2]);
+    ann.ctl("up").await.succeeds();
+    set_passwords(&mut ann, &[1]);
+    ann.ctl("up").await.asks(&[Lockout]).prints("closes all connections of user app");
+    ann.ctl("up --allow lockout").await.succeeds();
+    ann.assert_converged().await;
 }

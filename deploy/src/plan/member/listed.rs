@@ -10,7 +10,8 @@ use super::{DepartingMember, MembershipPlanner};
 use crate::discovery::cluster_state::NodeState;
 use crate::discovery::differences::Values;
 use crate::discovery::facts::{self, AllFacts};
-use crate::error::Result;
+use crate::error::{Error, Kind, Result};
+use crate::layout;
 use crate::plan::risks::undone_change_risk;
 use crate::plan::{
     DesiredState, HostPlan, Membership, Plan, Risk, RiskKind, Transition, UndoneChange, guard,
@@ -67,6 +68,24 @@ pub fn edits(inventory: &Inventory, facts: &AllFacts) -> Vec<Edit> {
     ranked.extend(joining.iter().map(|host| (4, Edit::Admit(host.id))));
     ranked.sort_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, edit)| edit).collect()
+}
+
+/// Fails if a new host is the machine of a member. The edits would remove that member first, and then
+/// take its data for leftovers.
+pub fn ensure_new_hosts_are_free(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+    let Some(live) = newest_configuration(facts) else { return Ok(()) };
+    for host in inventory.hosts.iter().filter(|host| live.member(host.id).is_none()) {
+        let installed =
+            facts.get(&host.id).filter(|it| it.installed.files.contains_key(layout::MEMBERS));
+        let identity = installed.and_then(|it| it.data_dir.identity());
+        if let Some(Member { name, id, .. }) = identity.and_then(|it| live.member(it.id)) {
+            return Err(Error::new(Kind::Guard, format!("cannot add {}", host.name))
+                .on(&*host.name)
+                .because(format!("{} has the data of the member {name} (id {id})", host.address))
+                .hint("check the names, addresses and ids of the hosts in the inventory"));
+        }
+    }
+    Ok(())
 }
 
 fn take_voter(hosts: &mut Vec<&Host>, is_wanted: impl Fn(&&Host) -> bool) -> Option<u32> {
@@ -158,8 +177,9 @@ pub(crate) fn risks(
     }
     let departing = plan.change.as_ref().and_then(|change| change.leaves.as_ref());
     if let Some(DepartingMember { name, id, .. }) = rule!(RemovalIsARisk, departing) {
+        let address = live.member(*id).map_or("", |member| &member.peer);
         risks.push(RiskKind::RemoveMember.risk(
-            format!("removes {name} (id {id}) from the cluster permanently"),
+            format!("removes {name} (id {id}) at {address} from the cluster permanently"),
             format!("to keep {name}, put its [[host]] back into the inventory"),
         ));
     }

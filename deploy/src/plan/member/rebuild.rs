@@ -63,21 +63,25 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
         ));
         return Ok(plan);
     };
+    let old_name = planner.live.name_of(previous).to_string();
     let is_formatted_for_new_id = |host_facts: &&Facts| {
         host_facts.data_dir.identity().is_some_and(|identity| identity.id == host.id)
     };
     let Some(host_facts) =
         facts.get(&host.id).filter(|host_facts| !is_formatted_for_new_id(host_facts))
     else {
-        return plan_replacement(&planner, name, name);
+        return plan_replacement(&planner, &old_name, name);
     };
     replaced_data::ensure_accessible(&format!("cannot rebuild {name}"), &[host], facts)?;
     ensure_no_foreign_data(&planner, host, host_facts, previous)?;
     ensure_quorum_without(&planner, name, previous)?;
     let mut after_set_aside = facts.clone();
     after_set_aside.insert(host.id, without_node(host_facts));
-    let mut plan =
-        plan_replacement(&MembershipPlanner { facts: &after_set_aside, ..planner }, name, name)?;
+    let mut plan = plan_replacement(
+        &MembershipPlanner { facts: &after_set_aside, ..planner },
+        &old_name,
+        name,
+    )?;
     let new_node =
         plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan contains the new node");
     new_node
@@ -109,10 +113,11 @@ fn with_no_quorum_hints(error: Error, desired: &DesiredState<'_>, facts: &AllFac
     repairs.fold(error, Error::and_hint)
 }
 
-/// Returns the id of the voter being replaced: it has the host's name, but an id that is no longer
+/// Returns the id of the voter being replaced: it has the host's name or address, but an id that is no longer
 /// in the inventory.
 fn previous_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
-    let named = planner.live.voters().filter(|voter| voter.name == host.name);
+    let named =
+        planner.live.voters().filter(|it| it.name == host.name || it.peer == host.peer_endpoint());
     named.map(|voter| voter.id).find(|id| planner.desired.inventory.host_by_id(*id).is_none())
 }
 
