@@ -14,9 +14,9 @@ async fn is_finished_by_the_same_command(line: &str, prepare: impl AsyncFn() -> 
         }
         ann.world().machines.values_mut().for_each(|machine| machine.power_on());
         ann.wait(Duration::ZERO).await;
-        println!("{fault:?} at change {index}");
-        ann.ctl(line).await.succeeds();
-        assert_eq!(ann.differences(), [""; 0]);
+        let again = ann.ctl(line).await;
+        assert!(again.error.is_none(), "after {fault:?} at change {index}: {}", again.output);
+        assert_eq!(ann.differences(), [""; 0], "after {fault:?} at change {index}");
     }
 }
 

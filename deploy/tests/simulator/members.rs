@@ -209,5 +209,5 @@ pub(super) async fn new_host_gets_no_removed_id() {
         ann.declared.nodes.extend(learner.map(|it| Node { is_learner: true, ..node(it) }));
         ann.ctl(UP).await.succeeds();
     }
-    assert_eq!(ids(&ann), [1, 2, 3, 5]);
+    assert_eq!(ann.world().members().last().map(|it| it.id), Some(5));
 }

@@ -9,6 +9,7 @@ use super::{members, users};
 
 /// Searches the random histories. `first` only saves time: after a change to the histories, copy it
 /// from the output.
+#[expect(clippy::print_stdout)]
 fn seed_fails(first: u64) -> bool {
     let Some(seed) = (first..1_000).find(|seed| failure_of(*seed).is_some()) else { return false };
     println!("seed {seed} detects the mutant");

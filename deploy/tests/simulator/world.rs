@@ -255,7 +255,8 @@ impl World {
         let leads =
             self.leader().is_some_and(|id| self.responds(id) && self.voters().contains(&id));
         let Some(cluster) = &mut self.cluster else { return };
-        if !(has_quorum && leads) && cluster.leader.take().is_some() || !has_quorum {
+        let has_lost_leader = cluster.leader.take_if(|_| !has_quorum || !leads).is_some();
+        if has_lost_leader || !has_quorum {
             cluster.has_quorum_since = None;
         }
         if has_quorum

@@ -134,6 +134,11 @@ fn plan_review_and_rollback_cover_all_roles() {
     for line in ["status", "user list", "backup b.paxos"] {
         ctl(line).expect(0);
     }
+    for line in ["exec -- true", "import b.paxos --replace --yes"] {
+        ctl(line).expect(7).prints("pins release 9.0.0");
+    }
+    project.edit("[cluster]", "[cluster]\nnew_key = 1");
+    ctl("up --yes").expect(2).prints("9.0.0");
 }
 
 #[test]

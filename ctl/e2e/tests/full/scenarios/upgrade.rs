@@ -88,6 +88,7 @@ fn restore_does_not_finish_an_upgrade() {
     ctl(&format!("destroy --yes-destroy {}", site.lab.name())).expect(0);
 
     write_later_release(&binary, 2);
+    ctl("restore old.paxos --yes").expect(2).prints("creates a new CA");
     ctl("restore old.paxos --yes --allow lockout").expect(0);
     ctl("status").prints(UNFINISHED);
     write_later_release(&binary, 1);
