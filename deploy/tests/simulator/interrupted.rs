@@ -1,23 +1,37 @@
-//! Interrupts a command at each request that changes something. The same command must finish it.
+//! Interrupts a command at each request that changes something. No voter may stay down, and the same
+//! command must finish the work.
 
 use std::time::Duration;
 
 use super::network::{Fault, Moment};
 use super::operator::{Declared, Operator, User, node};
 
-/// `prepare` returns an operator who is about to run `line`. The kinds of fault take turns.
+/// `prepare` returns an operator who is about to run `line`. The kinds of fault take turns. After
+/// every third, the operator is away for so long that the hosts roll back what is unconfirmed.
 async fn is_finished_by_the_same_command(line: &str, prepare: impl AsyncFn() -> Operator) {
     for (index, fault) in Fault::ALL.into_iter().cycle().enumerate() {
         let ann = prepare().await;
+        let (running, voter_count) = (running_voters(&ann), ann.world().voters().len());
         if !ann.ctl_with(line, Some((fault, Moment::Change(index)))).await.was_hit {
             return assert!(index > 2, "the command has changed almost nothing");
         }
+        let when = format!("after {fault:?} at change {index}");
         ann.world().machines.values_mut().for_each(|machine| machine.power_on());
-        ann.wait(Duration::ZERO).await;
+        ann.wait(Duration::from_secs(if index % 3 == 0 { 600 } else { 0 })).await;
+        assert!(running_voters(&ann) >= running, "a voter is down {when}");
+        let counts = [voter_count, ann.declared.nodes.len()];
+        assert!(counts.contains(&ann.world().voters().len()), "an extra voter {when}");
         let again = ann.ctl(line).await;
-        assert!(again.error.is_none(), "after {fault:?} at change {index}: {}", again.output);
-        assert_eq!(ann.differences(), [""; 0], "after {fault:?} at change {index}");
+        // A rollback that was finished cannot be repeated.
+        let is_done = again.error.is_none() || again.output.contains("no previous release");
+        assert!(is_done, "{when}: {}", again.output);
+        assert_eq!(ann.differences(), [""; 0], "{when}");
     }
+}
+
+fn running_voters(operator: &Operator) -> usize {
+    let world = operator.world();
+    world.voters().into_iter().filter(|id| world.responds(*id)).count()
 }
 
 async fn after_edit(line: &str, edit: impl Fn(&mut Declared)) {
@@ -40,7 +54,7 @@ async fn upgrade_is_finished() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restart_is_finished() {
+async fn reboot_is_finished() {
     after_edit("restart --reboot", |_| ()).await;
 }
 
@@ -76,4 +90,16 @@ async fn rebuild_is_finished() {
         ann
     };
     is_finished_by_the_same_command("member rebuild n2 --allow missing-data", prepare).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_is_finished() {
+    let prepare = async || {
+        let mut ann = Operator::with_cluster(3, |_| ()).await;
+        ann.declared.release = 'b';
+        ann.ctl("up").await.succeeds();
+        ann.declared.release = 'a';
+        ann
+    };
+    is_finished_by_the_same_command("rollback", prepare).await;
 }

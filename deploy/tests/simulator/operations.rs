@@ -135,3 +135,54 @@ async fn addresses_become_names_and_a_removed_name_leaves_the_certificates() {
     ann.ctl("up --allow lockout").await.succeeds();
     ann.assert_converged().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn reboots_end_at_the_quorum_and_at_a_host_that_does_not_come_back() {
+    let ann = Operator::with_cluster(3, |_| ()).await;
+    let boots = || Vec::from_iter(ann.world().machines.values().map(|it| it.boot_count));
+    ann.ctl("stop -n n2").await.succeeds();
+    ann.ctl("restart --reboot").await.fails(Kind::Partly).prints("without losing the quorum");
+    assert_eq!(boots(), [0, 1, 0]);
+    assert!(ann.world().machine(2).process.is_none());
+    ann.ctl("start").await.succeeds();
+
+    ann.world().transfer_leadership(Some(3));
+    ann.world().machine(1).hangs_at_boot = true;
+    let outcome = ann.ctl("restart --reboot").await.fails(Kind::Ssh);
+    outcome.prints("did not come back").prints("--reboot -n n1,n2,n3");
+    assert_eq!(boots(), [1, 1, 0]);
+    assert!(ann.world().leader().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_warns_of_a_restart_that_would_lose_the_quorum() {
+    let ann = Operator::with_cluster(3, |_| ()).await;
+    ann.world().machine(2).process = None;
+    let outcome = ann.ctl("restart -n n1").await.fails(Kind::Guard);
+    let outcome = outcome.prints("not currently possible: n2 is down; stopping n1 leaves 1");
+    let outcome = outcome.prints("cannot stop nodes without losing the quorum");
+    assert!(!outcome.output.contains("Quorum is maintained"));
+    // This plan starts n2 before it restarts the others.
+    ann.ctl("restart --dry-run").await.succeeds().prints("Quorum is maintained");
+}
+
+#[tokio::test(start_paused = true)]
+async fn gateway_is_rolled_back_and_stopped_like_a_node() {
+    let mut ann = Operator::with_cluster(1, |it| it.has_gateway = true).await;
+    let release = |ann: &Operator| {
+        let mut world = ann.world();
+        world.machine(GATEWAY).process.as_ref().and_then(|it| it.deployment.release.chars().next())
+    };
+    ann.declared.release = BAD_RELEASE;
+    ann.ctl("up -n gw").await.fails(Kind::Partly).prints("does not work with its new release");
+    assert_eq!(release(&ann), Some('a'));
+    ann.declared.release = 'b';
+    ann.ctl("up -n gw").await.succeeds();
+    assert_eq!(release(&ann), Some('b'));
+    ann.ctl("rollback -n gw").await.succeeds();
+    assert_eq!(release(&ann), Some('a'));
+    ann.ctl("stop -n gw").await.succeeds();
+    ann.ctl("up").await.asks(&[UndoRollback]);
+    ann.ctl("up --allow undo-rollback").await.prints("--allow undo-stop");
+    assert_eq!(release(&ann), None);
+}

@@ -26,6 +26,7 @@ pub(super) struct Machine {
     pub(super) is_off: bool,
     pub(super) boots_at: Option<Instant>,
     pub(super) boot_count: u32,
+    pub(super) hangs_at_boot: bool,
     pub(super) releases: Vec<String>,
     /// The settings files, by the name of their digest.
     pub(super) settings: BTreeMap<String, String>,
@@ -165,7 +166,7 @@ impl Machine {
 
     fn advance(&mut self) {
         let now = Instant::now();
-        if self.boots_at.is_some_and(|time| time <= now) {
+        if self.boots_at.is_some_and(|time| time <= now) && !self.hangs_at_boot {
             self.power_on();
         }
         self.lock.take_if(|lock| lock.renewed_at.elapsed() > SILENCE_MAX);

@@ -317,7 +317,6 @@ mod long_runs {
         site.ctl(inventory, &["up"]).expect(0).prints("No changes");
         assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
         interrupted_rollback_is_the_next_step(site, inventory);
-        plan_warns_of_a_restart_that_would_lose_the_quorum(site, inventory);
 
         // PITFALLS 67: a command in the log may crash all nodes, and do so again on every restart.
         // Even with no node running, `up` must be able to install a fixed release on the existing
@@ -376,17 +375,6 @@ fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
     assert_eq!(output.suggested()[0], "rollback", "{output:?}");
     site.ctl(inventory, &["rollback", "--yes"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0).never_prints("a `rollback`");
-}
-
-fn plan_warns_of_a_restart_that_would_lose_the_quorum(site: &Site, inventory: &Path) {
-    site.kill_node("n2");
-    let output = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
-    let output = output.prints("This is not currently possible: n2 is down; stopping n1 leaves 1");
-    output
-        .prints("cannot stop nodes without losing the quorum")
-        .never_prints("Quorum is maintained");
-    // This plan starts n2 before it restarts the others.
-    site.ctl(inventory, &["restart", "--dry-run"]).expect(0).prints("Quorum is maintained");
 }
 
 /// If a host is dead, `status` must still finish quickly, and report that one node is not

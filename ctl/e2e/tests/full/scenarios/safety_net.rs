@@ -65,12 +65,6 @@ mod long_runs {
     fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
         restore_and_recover(&MIXES[0], EVERY_OTHER_STEP);
     }
-
-    #[test]
-    #[ignore = "long run"]
-    fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
-        replace_a_member(&MIXES[0], EVERY_OTHER_STEP);
-    }
 }
 
 fn install_upgrade_and_restart(kinds: &[HostKind], interruptions: Interruptions) {

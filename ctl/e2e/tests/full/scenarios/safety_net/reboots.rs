@@ -1,7 +1,5 @@
 //! Tests `restart --reboot`. On a lab host, `reboot` just makes the lab kill and restart that host.
 
-use std::fs;
-
 use super::mixed_hosts::MIXES;
 use super::{FIRST_HOSTS, SafetyNet};
 use crate::lab_harness::KILL_FIRST;
@@ -11,44 +9,6 @@ const REBOOT: [&str; 3] = ["restart", "--reboot", "--yes"];
 
 mod long_runs {
     use super::*;
-
-    #[test]
-    #[ignore = "long run"]
-    fn reboot_is_interrupted_at_each_step() {
-        let Some(net) = SafetyNet::before_reboots("reboot") else { return };
-        net.let_ops_reboot();
-        net.interrupt_each_step(&REBOOT, 7, || {
-            // A host may still be handling the request from the interrupted run.
-            eventually("no host is locked", || {
-                FIRST_HOSTS.iter().all(|host| !net.hosts.site().is_locked(host)).then_some(())
-            });
-            net.hosts.until_healthy();
-            net.check_writes();
-        });
-    }
-
-    #[test]
-    #[ignore = "long run"]
-    fn stopped_node_stays_stopped_and_lost_host_stops_the_run() {
-        let Some(net) = SafetyNet::before_reboots("lost") else { return };
-        let hosts = &net.hosts;
-        net.let_ops_reboot();
-        hosts.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
-        hosts
-            .ctl(&REBOOT)
-            .expect(9)
-            .prints("back online after")
-            .prints("without losing the quorum");
-        assert_eq!(hosts.site().running_release("n2"), None);
-        hosts.ctl(&["start"]).expect(0);
-
-        hosts.ctl(&["member", "lead", "n3"]).expect(0);
-        fs::remove_file(hosts.site().lab.dir().join("hosts/n1/boot.sh")).unwrap();
-        let output = hosts.ctl(&[&REBOOT[..], &["--boot-within", "10s"]].concat());
-        let output = output.expect(3).prints("did not come back").prints("--reboot -n n1,n2,n3");
-        assert_eq!(output.stderr.matches(" rebooting").count(), 1);
-        net.check_writes();
-    }
 
     #[test]
     #[ignore = "long run"]
