@@ -213,6 +213,9 @@ impl World {
         if revision != list.revision {
             return Err((1, "the users have changed"));
         }
+        if matches!(&edit, Edit::SetRules { rules } if rules.contains("+nosuch")) {
+            return Err((3, "invalid rule"));
+        }
         if let Edit::Add { digest, .. } | Edit::AddPassword { digest } = &edit
             && list.users.iter().any(|user| user.fingerprints.contains(&fingerprint(digest)))
         {

@@ -97,3 +97,12 @@ async fn cancelled_rotation_says_that_it_closes_the_connections() {
     ann.ctl("up --allow lockout").await.succeeds();
     ann.assert_converged().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn rule_that_the_nodes_reject_stops_up_before_any_restart() {
+    let mut ann = cluster_with_app().await;
+    ann.declared.users.get_mut("app").unwrap().rules = "+nosuch";
+    ann.declared.release = 'b';
+    ann.ctl("up").await.prints("invalid rule").prints("correct the [[user]] app");
+    assert!(ann.world().machines.values().all(|machine| machine.start_count == 1));
+}
