@@ -128,7 +128,10 @@ fn operator_decides_about_the_users_if_the_hosts_have_lost_them() {
     let rejected = cluster.ctl(RESTORE).expect(2).prints("gone (1 password): ~* &* +@all");
     rejected.prints("--allow revoked-access").prints("--users none");
     assert!(!cluster.hosts.site.disk("n1").join("var/lib/paxos/identity").exists());
-    cluster.ctl(&format!("{RESTORE} --users none")).expect(0).prints("user add app");
+    cluster
+        .ctl(&format!("{RESTORE} --users none --allow lockout"))
+        .expect(0)
+        .prints("user add app");
     cluster.assert_can_read(&gone, false);
     cluster.assert_can_read(&cluster.password_from("add app"), true);
 
