@@ -113,6 +113,7 @@ impl Cluster {
                 target.route(&address),
                 command,
                 target.credentials.as_ref(),
+                !untried.is_empty(),
             )
             .await
             {
@@ -220,6 +221,7 @@ async fn send_command(
     address: &str,
     command: &[String],
     login: Option<&(String, String)>,
+    has_other_nodes: bool,
 ) -> Result<Reply> {
     let unavailable = |cause: String| Error::new(Kind::Unavailable, address).because(cause);
     // An error reply such as `CLUSTERDOWN` means that the node did not execute the request. Another
@@ -237,6 +239,11 @@ async fn send_command(
             let summary = format!("cannot authenticate to {address} as {user}");
             return Err(Error::new(Kind::Remote, summary).because(error_text));
         }
+    } else if has_other_nodes {
+        // The kernel accepts connections for a node that is frozen or was just killed. Sending the
+        // command to such a node would leave its outcome unknown.
+        let reply = connection.call(&[b"PING"]).await;
+        fail_if_unavailable(reply.map_err(|cause| unavailable(explain(&cause)))?)?;
     }
     let words: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
     fail_if_unavailable(connection.call(&words).await.map_err(|connection_error| {

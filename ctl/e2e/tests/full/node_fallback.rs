@@ -9,14 +9,19 @@ use crate::inventory;
 use crate::lab_harness::CommandOutput;
 
 /// Starts a server that replies to the first request of each connection with `reply`, and then
-/// closes the connection. Returns its port.
+/// closes the connection. A `PING` does not count as a request. Returns its port.
 fn server(ip: &str, reply: &'static str) -> u16 {
     let listener = TcpListener::bind((ip, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
-            assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+            let mut request = [0; 1024];
+            let length = stream.read(&mut request).unwrap();
+            if request[..length].ends_with(b"PING\r\n") {
+                stream.write_all(b"+PONG\r\n").unwrap();
+                assert!(stream.read(&mut request).unwrap() > 0);
+            }
             stream.write_all(reply.as_bytes()).unwrap();
         }
     });
@@ -55,6 +60,14 @@ fn call_tries_the_next_node_only_if_the_command_was_not_executed() {
     // The first node received the command but sends no reply. That node may have executed it, so
     // `paxosctl` must not retry on another node.
     paxosctl([server("127.0.0.1", ""), good], &set).expect(11).prints("the outcome is unknown");
+}
+
+#[test]
+fn call_skips_a_node_that_accepts_connections_while_it_dies() {
+    let dying = TcpListener::bind("127.0.0.1:0").unwrap();
+    let ports = [dying.local_addr().unwrap().port(), server("127.0.0.2", "+OK\r\n")];
+    thread::spawn(move || dying.accept().unwrap().0.read(&mut [0]));
+    assert_eq!(paxosctl(ports, &["call", "SET", "k", "v"]).expect(0).stdout, "OK\n");
 }
 
 #[test]
