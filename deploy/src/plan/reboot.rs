@@ -5,7 +5,6 @@ use hosts::{Host, Inventory};
 use paxos_host::protocol::{Boot, Machine};
 
 use super::installed::{self, check_installed};
-use super::service::STOP_APPLICATIONS_HINT;
 use super::{Goal, Plan, Request, Risk, RiskKind, Step, preconditions};
 use crate::discovery::facts::{AllFacts, Facts};
 use crate::discovery::machine::goes_down_with;
@@ -79,6 +78,9 @@ pub(crate) fn is_rebooted_with_nodes(
         None => Ok(!nodes.is_empty()),
     }
 }
+
+pub(super) const STOP_APPLICATIONS_HINT: &str =
+    "to avoid errors in the applications, stop them first";
 
 /// Returns a risk for each gateway that goes down with a node's machine.
 pub(super) fn gateway_risks(inventory: &Inventory, plan: &Plan) -> Vec<Risk> {

@@ -273,9 +273,6 @@ fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
         .hint("choose an empty directory as data_dir in the inventory"))
 }
 
-pub(super) const STOP_APPLICATIONS_HINT: &str =
-    "to avoid errors in the applications, stop them first";
-
 /// Returns the risks specific to gateways and the monitor. [`Plan::find_risks`] finds the rest.
 pub(super) fn risks(
     request: &Request<'_>,
@@ -297,7 +294,7 @@ pub(super) fn risks(
             "to keep the other connections open, first restart the applications that are \
              connected to the oldest draining process"
         } else {
-            STOP_APPLICATIONS_HINT
+            super::reboot::STOP_APPLICATIONS_HINT
         };
         risks.push(
             RiskKind::Disconnect.risk(
