@@ -6,7 +6,7 @@
 //! 3. [`plan`] computes the steps from that state to the desired one, without touching any host.
 //! 4. [`execute`] runs those steps.
 //!
-//! [`driver`] takes each change through the last three.
+//! [`driver`] takes each change through the last three. [`status`] observes the cluster's health.
 //! [`artifacts`] provides the files that are installed on the hosts. [`manage`] handles users,
 //! backups and other operations that install nothing.
 //!
@@ -25,6 +25,7 @@ pub mod remote;
 pub mod role;
 #[cfg(debug_assertions)]
 mod rule;
+pub mod status;
 
 pub use error::{Error, Kind, LoginFailure, Result};
 pub use paxos_host::{digest, layout, poll, protocol, tail};

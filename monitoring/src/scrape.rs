@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::service;
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::{self, Response};
@@ -26,7 +27,7 @@ pub type Fallback = Arc<
 /// Timeouts for reading the nodes, measured from the call to [`scrape_all`].
 #[derive(Clone, Copy, Debug)]
 pub struct Deadlines {
-    /// Timeout for HTTP, if there is a [`Fallback`] to try afterward.
+    /// Timeout for HTTP, if there is a [`Fallback`] to try afterward. Zero skips HTTP.
     pub http: Duration,
     /// Timeout for HTTP, if there is no [`Fallback`].
     pub http_only: Duration,
@@ -49,14 +50,7 @@ pub async fn scrape_all(
     fallback: Option<Fallback>,
 ) -> Vec<Sample> {
     let start = Instant::now();
-    let spawn =
-        |target: &Target| tokio::spawn(scrape(target.clone(), start, deadlines, fallback.clone()));
-    let tasks: Vec<_> = targets.iter().map(spawn).collect();
-    let mut samples = Vec::with_capacity(tasks.len());
-    for task in tasks {
-        samples.push(task.await.expect("the task neither panics nor is aborted"));
-    }
-    samples
+    join_all(targets.iter().map(|it| scrape(it.clone(), start, deadlines, fallback.clone()))).await
 }
 
 /// Reads one node's status over HTTP, falling back to ssh.
@@ -68,7 +62,10 @@ async fn scrape(
 ) -> Sample {
     let address = &target.http;
     let http_timeout = if fallback.is_some() { deadlines.http } else { deadlines.http_only };
-    let response = http::get(address, "/status", http_timeout).await;
+    let response = match http_timeout.is_zero() {
+        true => Err(io::ErrorKind::TimedOut.into()),
+        false => http::get(address, "/status", http_timeout).await,
+    };
     let http_result = response
         .map_err(|error| classify_error(address, &error))
         .and_then(|response| status_body(address, response));

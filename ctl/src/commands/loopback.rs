@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use deploy::remote::ssh::quote_path;
+use deploy::status::StatusReader;
 use hosts::Inventory;
 use monitoring::health::{ClusterStatus, Health};
 use tokio::process::Command;
 
 use crate::cli::DEFAULT_INVENTORY;
-use crate::commands::status::{self, StatusReader};
+use crate::commands::status;
 use crate::error::{Error, Kind, Result, file_error, internal};
 use crate::files::{check_owner, write_atomically};
 use crate::job::Context;

@@ -14,11 +14,11 @@ use deploy::remote::fleet::Fleet;
 use deploy::remote::route::{Port, Routes};
 use deploy::remote::ssh::resolve_alias;
 use deploy::role::settings::scrape_target;
+use deploy::status::StatusReader;
 use hosts::{Inventory, SshAddress};
 use monitoring::monitor;
 
 use crate::cluster;
-use crate::commands::status::StatusReader;
 use crate::error::file_error;
 use crate::error::{Error, Result};
 use crate::files;

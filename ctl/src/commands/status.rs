@@ -1,9 +1,5 @@
-mod crashes;
 mod hosts_table;
-mod logins;
 mod members_table;
-mod reader;
-mod services;
 pub(super) mod view;
 mod watch;
 
@@ -13,11 +9,11 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use deploy::remote::fleet::Fleet;
 use deploy::remote::ssh::sudo;
+use deploy::status::{READ_TIMEOUT, StatusReader, is_incomplete};
 use hosts::Inventory;
 use monitoring::health::{ClusterStatus, Health, Observations, Problem};
 use serde_json::Value;
 
-pub use self::reader::StatusReader;
 use self::view::Extras;
 use crate::cli::{self, Format};
 use crate::cluster;
@@ -79,8 +75,6 @@ impl TargetState {
 }
 
 const WAIT_DEFAULT: Duration = Duration::from_secs(60);
-/// Timeout for polling all nodes once. Only a slow ssh login takes this long.
-const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for reading the status at the end of another command.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Safety margin for `--wait`: another poll starts only if it is expected to finish this long
@@ -136,9 +130,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
 
 /// Whether `--wait healthy` could not ask all services, so that it must not report success.
 fn has_run_out_of_time(args: &Args, observed: &Observations) -> bool {
-    args.wait == Some(TargetState::Healthy)
-        && !args.no_ssh
-        && services::is_incomplete(&observed.services)
+    args.wait == Some(TargetState::Healthy) && !args.no_ssh && is_incomplete(&observed.services)
 }
 
 /// Prints `status` as `paxosctl status` does.

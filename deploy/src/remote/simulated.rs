@@ -15,11 +15,17 @@ pub trait Network: Send + Sync {
 
 /// A connection to one host. It closes when it is dropped.
 pub trait Connection: Send + Sync {
-    /// Returns the response as JSON. An `io::Error` means that the connection was lost.
+    /// An `io::Error` means that the connection was lost.
     fn exchange(
         &mut self,
         request: AnyRequest,
-    ) -> BoxFuture<'_, io::Result<Result<String, Failure>>>;
+    ) -> BoxFuture<'_, io::Result<Result<Response, Failure>>>;
+}
+
+pub struct Response {
+    /// What the host streams before it responds.
+    pub data: Vec<u8>,
+    pub json: String,
 }
 
 tokio::task_local! {
@@ -33,4 +39,14 @@ pub async fn run_in<T>(network: Arc<dyn Network>, command: impl Future<Output = 
 
 pub(crate) fn network() -> Option<Arc<dyn Network>> {
     NETWORK.try_with(Arc::clone).ok()
+}
+
+/// Like [`tokio::spawn`], but the task logs in through the same network as its caller.
+pub(crate) fn spawn<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
+    match network() {
+        Some(network) => tokio::spawn(run_in(network, task)),
+        None => tokio::spawn(task),
+    }
 }

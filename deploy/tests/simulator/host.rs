@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use api::service;
-use deploy::digest;
 use deploy::plan::RiskKind;
 use deploy::protocol::{
     self, AnyRequest, Boot, Connection, Data, Failure, LockStatus, Output, Probe, PutTarget,
     Reachability, Start, Started, StatusResponse, Stopped, SupervisorState, Survey,
 };
+use deploy::{digest, layout};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::node::identity;
-use super::world::{BOOT_TIME, Disk, GATEWAY, Lock, Machine, Process, World, setting};
-
-const AGENT: &str = "a9e0a9e0a9e0";
+use super::world::{
+    BOOT_TIME, Disk, GATEWAY, Lock, MONITOR, Machine, Process, World, setting, store_versions,
+};
 
 fn done(response: impl Serialize) -> Result<String, Failure> {
     Ok(serde_json::to_string(&response).expect("all keys are strings"))
@@ -83,9 +82,14 @@ impl World {
             AnyRequest::AskNode(it) => done(self.run_node(number, &it.arguments)),
             AnyRequest::ReadLogs(_)
             | AnyRequest::TestReboot(_)
-            | AnyRequest::AppendAudit(_)
+            | AnyRequest::ReadAudit(_)
             | AnyRequest::TestLock(_)
             | AnyRequest::RenewLock(_) => done(()),
+            AnyRequest::AppendAudit(it) => {
+                machine.audit += &(it.0 + "\n");
+                done(())
+            }
+            AnyRequest::FindProgram(_) => done(true),
             AnyRequest::ShowLock(_) => done(machine.lock_status()),
             AnyRequest::TakeLock(it) => {
                 machine.lock.take_if(|lock| lock.connection == connection);
@@ -116,25 +120,10 @@ impl World {
     }
 
     fn status_json(&self, number: u8) -> Option<String> {
-        if number != GATEWAY {
-            return done(self.status(number)?).ok();
+        match number < MONITOR {
+            true => done(self.status(number)?).ok(),
+            false => done(self.service_status(number)?).ok(),
         }
-        let process = self.machines[&number]
-            .process
-            .as_ref()
-            .filter(|_| self.machines[&number].responds())?;
-        let nodes = self.nodes_of_gateway();
-        let status = service::Status {
-            cluster: "demo".to_owned(),
-            name: "gw".to_owned(),
-            release: process.deployment.release.clone(),
-            problem: nodes.is_empty().then(|| "it reaches no node".to_owned()),
-            nodes,
-            client_count: 1,
-            can_share_ports: true,
-            ..service::Status::default()
-        };
-        done(status).ok()
     }
 
     fn survey(&self, number: u8) -> Survey {
@@ -152,8 +141,9 @@ impl World {
             |name: &str| Some((name.to_owned(), digest::of_bytes(file(name)?.as_bytes())));
         let members = file("members.toml").unwrap_or_default();
         let mut survey = Survey {
-            arch: "x86_64".to_owned(),
-            offered_agent: AGENT.to_owned(),
+            arch: if machine.is_arm { "aarch64" } else { "x86_64" }.to_owned(),
+            offered_agent: self.new_agent.unwrap_or('a').to_string().repeat(12),
+            previous_store_versions: previous.as_ref().map(|it| store_versions(&it.release)),
             releases: machine.releases.clone(),
             settings: current.as_ref().and_then(|it| machine.settings.get(&it.settings).cloned()),
             current,
@@ -182,16 +172,26 @@ impl World {
                 is_agent_running: machine.process.is_some(),
                 is_stopped: machine.is_stopped,
                 is_held_stopped: machine.is_held,
-                can_start_alongside: number == GATEWAY && machine.process.is_some(),
+                can_start_alongside: number >= GATEWAY && machine.process.is_some(),
+                draining_count: machine.draining.len(),
                 unconfirmed,
                 ..SupervisorState::default()
             },
             ..Survey::default()
         };
+        survey.supervisor.is_outdated =
+            survey.current.as_ref().is_some_and(|it| it.agent != survey.offered_agent);
+        let unfinished = machine.missing_backup.as_ref().map(|_| layout::UNFINISHED_BACKUP.into());
+        survey.data.backup = unfinished.or(machine.backup.clone());
+        survey.data.missing_backup.clone_from(&machine.missing_backup);
+        survey.data.replaced_by.clone_from(&machine.replaced_by);
         survey.machine.boot_id = format!("{number}-{}", machine.boot_count);
         if let Some(disk) = &machine.disk {
             (survey.data.content, survey.data.has_tombstone) =
                 (Data::Identity(disk.identity.clone()), disk.has_tombstone);
+        }
+        if let Some(show) = machine.defect {
+            show(&mut survey);
         }
         survey
     }
@@ -208,8 +208,10 @@ impl World {
             value("cluster_uuid").unwrap_or("0"),
         );
         let identity = identity(id, uuid, format!("{unique:016x}"), format!("{unique:064x}"));
+        let uuid = identity.cluster_uuid.clone();
         machine.disk = Some(Disk { identity, known: Default::default(), has_tombstone: false });
-        let is_used = self.cluster.as_ref().is_some_and(|cluster| cluster.disks.contains_key(&id));
+        let is_used =
+            self.cluster.as_ref().is_some_and(|it| it.uuid == uuid && it.disks.contains_key(&id));
         self.require(!is_used, || format!("id {id} got a second disk"));
         Ok(())
     }
@@ -232,12 +234,17 @@ impl World {
         self.require(!was_held || may_undo_stop, || {
             format!("machine {number} was started unasked")
         });
-        self.require(number != GATEWAY || !was_running || may_disconnect, || {
+        self.require(number < GATEWAY || !was_running || may_disconnect, || {
             "the gateway's clients were disconnected unasked".to_owned()
         });
+        let machine = self.machine(number);
+        let mut draining = std::mem::take(&mut machine.draining);
+        draining.extend(machine.process.as_ref().map(|it| it.deployment.clone()));
+        draining.retain(|_| keeps_clients && machine.has_lasting_clients);
         self.end_process(number);
         self.enroll(number);
         let machine = self.machine(number);
+        machine.draining = draining;
         machine.start_confirmed();
         let Some(Process { deployment, unconfirmed: pending, .. }) = &mut machine.process else {
             return fail("the node exited");
@@ -254,6 +261,7 @@ impl World {
         if id.is_some() && id == self.leader() {
             self.transfer_leadership(None);
         }
+        self.machine(number).draining.clear();
         self.machine(number).process.take().is_some()
     }
 
@@ -273,6 +281,16 @@ impl Machine {
         match request {
             AnyRequest::Put(it) if matches!(it.place, PutTarget::Release) => {
                 self.releases.push(digest::name(&it.digest).to_owned());
+            }
+            AnyRequest::Put(it) if matches!(it.place, PutTarget::Backup) => {
+                (self.backup, self.missing_backup) = (Some(layout::backup(&it.digest)), None);
+            }
+            AnyRequest::Wipe(_) => {
+                *self = Machine {
+                    lock: self.lock.take(),
+                    boot_count: self.boot_count,
+                    ..Machine::default()
+                };
             }
             AnyRequest::WriteFile(it) => {
                 self.files.remove(it.file.name());
@@ -304,13 +322,17 @@ impl Machine {
                 return fail("the node is still running");
             }
             AnyRequest::KeepStopped(_) => self.is_stopped = true,
-            AnyRequest::SetAside(_) => {
+            AnyRequest::SetAside(it) => {
+                self.replaced_by.extend(it.backup.clone());
+                (self.backup, self.missing_backup) = (None, it.backup);
+                (self.defect, self.cannot_start) = (None, false);
                 (self.disk, self.current, self.previous) = (None, None, None);
                 self.files.retain(|name, _| !["access.toml", "members.toml"].contains(name));
                 return done("replaced");
             }
             AnyRequest::Retire(it) => {
                 let disk = self.disk.as_mut().filter(|disk| disk.identity.id == it.id);
+                self.files.retain(|name, _| disk.is_none() || *name != layout::CA);
                 return done(disk.map(|disk| disk.has_tombstone = true).is_some());
             }
             other => panic!("the simulated host does not handle {other:?}"),

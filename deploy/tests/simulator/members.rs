@@ -170,7 +170,7 @@ async fn renamed_host_is_recognized_while_it_is_off_and_can_be_rebuilt() {
     ann.ctl("up").await.succeeds();
     ann.world().machine(3).power_off();
     ann.wait(Duration::ZERO).await;
-    let problems = format!("{:?}", ann.status().problems);
+    let problems = format!("{:?}", ann.status().await.problems);
     assert!(problems.contains("db3") && !problems.contains("not a member"), "{problems}");
     ann.world().machine(3).disk = None;
     ann.world().machine(3).power_on();
@@ -210,4 +210,75 @@ pub(super) async fn new_host_gets_no_removed_id() {
         ann.ctl(UP).await.succeeds();
     }
     assert_eq!(ann.world().members().last().map(|it| it.id), Some(5));
+}
+
+async fn replace_first_node(ann: &mut Operator, new: u8) {
+    ann.declared.nodes.push(node(new));
+    ann.ctl(&format!("member replace {} n{new}", ann.declared.nodes[0].name)).await.succeeds();
+    ann.declared.nodes.remove(0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn three_hosts_are_replaced_by_three_others() {
+    let mut ann = Operator::with_cluster(3, |it| it.has_gateway = true).await;
+    // First the leader, then a running follower, then a dead one.
+    for old in 1..=3 {
+        if old == 3 {
+            ann.world().machine(3).power_off();
+            ann.wait(Duration::ZERO).await;
+        }
+        replace_first_node(&mut ann, old + 3).await;
+        assert_eq!(ann.world().machine(old).release(), None);
+    }
+    assert_eq!(ids(&ann), [4, 5, 6]);
+    ann.ctl("up").await.succeeds();
+    ann.assert_converged().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_host_that_left_the_inventory_is_replaced_after_one_question() {
+    let mut ann = Operator::with_cluster(3, |_| ()).await;
+    ann.world().machine(3).power_off();
+    ann.declared.nodes[2] = node(4);
+    ann.ctl("up").await.asks(&[RemoveMember]).prints("removes n3 (id 3)");
+    ann.ctl(UP).await.succeeds();
+    ann.assert_converged().await;
+}
+
+/// Returns a cluster whose n3 knows no current member but itself.
+async fn replaced_while_n3_was_stopped() -> Operator {
+    let mut ann = Operator::with_cluster(3, |_| ()).await;
+    ann.ctl("stop -n n3").await.succeeds();
+    replace_first_node(&mut ann, 4).await;
+    replace_first_node(&mut ann, 5).await;
+    ann
+}
+
+#[tokio::test(start_paused = true)]
+async fn pitfall_113_member_returns_after_all_others_were_replaced() {
+    let ann = replaced_while_n3_was_stopped().await;
+    ann.ctl("up --allow undo-stop").await.succeeds().prints("was given the address of");
+    ann.assert_converged().await;
+}
+
+/// There is no leader that could name the current members.
+#[tokio::test(start_paused = true)]
+async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
+    let ann = replaced_while_n3_was_stopped().await;
+    ann.world().machine(4).power_off();
+    ann.ctl("up --skip-unreachable --allow undo-stop").await.prints("was given the address of n5");
+    ann.wait(Duration::ZERO).await;
+    assert!(ann.world().leader().is_some());
+}
+
+/// After a restart, that learner would still trust the removed member's key.
+#[tokio::test(start_paused = true)]
+async fn removal_warns_if_a_learner_missed_it() {
+    let mut ann = Operator::with_cluster(2, |_| ()).await;
+    ann.declared.nodes.push(Node { is_learner: true, ..node(3) });
+    ann.ctl("member add n3").await.succeeds();
+    ann.ctl("stop -n n3").await.succeeds();
+    let warning = "n3 may miss this change";
+    ann.ctl("member remove n2").await.succeeds().prints(warning);
+    ann.ctl("member remove n3").await.succeeds().never_prints(warning);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::messages::{Verb, message};
 use deploy::protocol::{AnyRequest, Failure};
-use deploy::remote::simulated::{Connection, Network};
+use deploy::remote::simulated::{Connection, Network, Response};
 use deploy::remote::ssh::Destination;
 use deploy::{Error, Kind, LoginFailure};
 use futures_util::future::BoxFuture;
@@ -110,6 +110,10 @@ impl Network for Links {
                     error.hint(message!(Verb::Check.on(&to.name), " retries the connection"));
                 return Err(Error { login: Some(LoginFailure::Unreachable), ..error });
             }
+            if world.machine(number).rejects_login {
+                let error = Error::new(Kind::Ssh, "Permission denied").on(&*to.name);
+                return Err(Error { login: Some(LoginFailure::Rejected), ..error });
+            }
             world.counter += 1;
             let (id, boot_count) = (world.counter, Some(world.machine(number).boot_count));
             Ok(Box::new(Link { wire: self.0.clone(), number, id, boot_count }) as _)
@@ -123,7 +127,7 @@ impl Link {
         self.wire.world().machine(self.number).lock.take_if(|lock| lock.connection == self.id);
     }
 
-    fn deliver(&mut self, request: AnyRequest) -> Option<Result<String, Failure>> {
+    fn deliver(&mut self, request: AnyRequest) -> Option<Result<Response, Failure>> {
         let (fault, mut world) = (self.wire.fault_at(&request), self.wire.world());
         world.watches_gateway &= fault.is_none();
         if self.boot_count != Some(world.machine(self.number).boot_count)
@@ -131,7 +135,12 @@ impl Link {
         {
             return None;
         }
+        let data = match &request {
+            AnyRequest::ReadAudit(_) => world.machine(self.number).audit.clone().into_bytes(),
+            _ => Vec::new(),
+        };
         let response = world.serve(self.number, self.id, request);
+        let response = response.map(|json| Response { data, json });
         match fault {
             Some(Fault::PowerOff) => {
                 world.machine(self.number).power_off();
@@ -148,7 +157,7 @@ impl Connection for Link {
     fn exchange(
         &mut self,
         request: AnyRequest,
-    ) -> BoxFuture<'_, io::Result<Result<String, Failure>>> {
+    ) -> BoxFuture<'_, io::Result<Result<Response, Failure>>> {
         Box::pin(async {
             tokio::time::sleep(ROUND_TRIP).await;
             self.deliver(request).ok_or_else(|| {

@@ -8,7 +8,7 @@ use deploy::plan::RiskKind;
 use deploy::protocol::{Identity, Output};
 use serde_json::{Value, json};
 
-use super::world::{Cluster, World, setting};
+use super::world::{Cluster, MONITOR, World, setting, store_versions};
 
 const SLOTS: u64 = 5_000;
 
@@ -22,16 +22,21 @@ impl World {
         let machine = self.machines.get(&number).filter(|it| it.responds())?;
         let (disk, process) = (machine.disk.as_ref()?, machine.process.as_ref()?);
         let (id, settings) = (disk.identity.id, &machine.settings[&process.deployment.settings]);
-        let leader = self.leader().filter(|_| self.responds(id));
+        let leader = self.leader().filter(|_| self.participates(id));
         let peer = |it: &Member| Peer {
             id: it.id,
             name: it.name.clone(),
-            connected: self.responds(it.id),
+            connected: self.participates(it.id),
             acked_slot: SLOTS,
             ..Peer::default()
         };
         let applied_slot = if machine.has_caught_up() { SLOTS } else { 0 };
+        let access = machine.files.get("access.toml")?;
+        let has_tls = access.contains("[tls]");
+        let is_plain = !has_tls || setting(access, "allow_plain") == Some("true");
         Some(NodeStatus {
+            certificate_expires_ms: has_tls.then_some(u64::MAX / 2),
+            insecure: Vec::from_iter(is_plain.then(|| NodeStatus::PLAIN_CLIENTS.to_owned())),
             schema_version: 1,
             cluster: setting(settings, "cluster")?.to_owned(),
             cluster_uuid: disk.identity.cluster_uuid.clone(),
@@ -57,6 +62,9 @@ impl World {
             peers: disk.known.members.iter().filter(|it| it.id != id).map(peer).collect(),
             is_ready_to_serve: leader == Some(id),
             can_accept: true,
+            store_version_newest: store_versions(&process.deployment.release).newest,
+            store_version_on_disk: disk.known.store_version,
+            needs_host_check: machine.defect.is_some(),
             ..NodeStatus::default()
         })
     }
@@ -68,7 +76,7 @@ impl World {
         else {
             return;
         };
-        if !disk.known.members.is_empty() {
+        if !disk.known.members.is_empty() || machine.cannot_start {
             return;
         }
         let list = Members::parse_exported(text, "members.toml").expect("a valid member list");
@@ -81,16 +89,32 @@ impl World {
             founded.configuration.members.push(Member { id, name, role, peer, client, http });
             founded.disks.insert(id, identity(id, &uuid, incarnation, public_key));
         }
+        let release = machine.current.as_ref().map_or("", |it| &it.release);
+        founded.configuration.store_version = store_versions(release).newest;
         disk.known.clone_from(&founded.configuration);
-        founded.uuid.clone_from(&uuid);
-        let is_same = self.cluster.get_or_insert(founded).uuid == uuid;
+        let (id, origin) = (disk.identity.id, machine.backup.take());
+        let is_founder = founded.configuration.is_voter(id);
+        (founded.uuid, founded.origin) = (uuid.clone(), origin.clone());
+        if origin.is_some() && !self.members().iter().any(|it| self.responds(it.id)) {
+            self.cluster.take_if(|old| old.uuid != uuid);
+        }
+        let cluster = self.cluster.get_or_insert(founded);
+        let (is_same, has_data) = (cluster.uuid == uuid, cluster.origin == origin);
         self.require(is_same, || "a second cluster has started".to_owned());
+        self.require(has_data || !is_founder, || format!("machine {number} has other data"));
     }
 
     /// Runs `paxos-node` with these arguments.
     pub(super) fn run_node(&mut self, number: u8, arguments: &[String]) -> Output {
         let outcome = match arguments[0].as_str() {
             "identity" => Ok(json!(self.machine(number).disk.as_ref().map(|disk| &disk.identity))),
+            "admin" if number == MONITOR => {
+                let Ok(Request::Silence(change)) = Request::parse(&arguments[1..]) else {
+                    panic!("the simulated monitor has no request {arguments:?}")
+                };
+                self.change_silences(change);
+                Ok(json!({}))
+            }
             "admin" => match self.status(number) {
                 Some(status) => {
                     self.admin(&status, Request::parse(&arguments[1..]).expect("a valid request"))
@@ -109,7 +133,12 @@ impl World {
         let leads = (node.role == Role::Leader).then_some(()).ok_or(NO_LEADER);
         match request {
             Request::Scrub => Ok(json!({ "finished_count": 0 })),
-            Request::Reload { .. } | Request::Meet(_) => Ok(json!({})),
+            Request::Reload { .. } => Ok(json!({})),
+            Request::Meet(peer) => {
+                let (number, _) = self.machine_of(node.id).expect("a member");
+                self.machine(number).process.as_mut().expect("it responds").met.push(peer.id);
+                Ok(json!({}))
+            }
             Request::ExportMembers => {
                 Ok(json!({ "members_toml": self.export(&node.configuration) }))
             }
@@ -180,6 +209,9 @@ impl World {
                     (it.peer, it.client, it.http) =
                         (to.peer.clone(), to.client.clone(), to.http.clone());
                 }
+            }
+            MemberChange::Settings(it) => {
+                next.store_version = it.store_version.unwrap_or(next.store_version);
             }
             _ => {}
         }

@@ -1,42 +1,19 @@
-//! Upgrades, restarts, reboots, certificates and the operator lock.
+//! Restarts, reboots and certificates.
 
 use std::time::Duration;
 
 use deploy::Kind;
-use deploy::plan::RiskKind::{Disconnect, Lockout, UndoRollback, UndoStop};
+use deploy::plan::RiskKind::{Lockout, UndoStop};
 
 use super::operator::Operator;
-use super::world::{BAD_RELEASE, GATEWAY};
+use super::world::GATEWAY;
 
-fn starts(operator: &Operator) -> Vec<u32> {
-    operator.world().machines.values().map(|machine| machine.start_count).collect()
+pub(super) fn starts(operator: &Operator) -> Vec<u32> {
+    operator.each(|machine| machine.start_count)
 }
 
-fn saved_cas(operator: &Operator) -> String {
+pub(super) fn saved_cas(operator: &Operator) -> String {
     std::fs::read_to_string(operator.directory.path().join("demo.ca.pem")).unwrap()
-}
-
-#[tokio::test(start_paused = true)]
-async fn new_release_replaces_the_running_one_node_by_node_and_is_rolled_back() {
-    let mut ann = Operator::with_cluster(3, |it| it.has_gateway = true).await;
-    ann.declared.release = 'b';
-    ann.ctl("up").await.succeeds().prints("3 nodes to restart, 1 leadership transfer");
-    ann.assert_converged().await;
-    assert_eq!(starts(&ann), [2; 4]);
-    ann.ctl("rollback").await.succeeds();
-    ann.ctl("up").await.asks(&[UndoRollback]);
-    ann.declared.release = 'a';
-    ann.assert_converged().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn bad_release_is_rolled_back_on_the_first_host_and_reaches_no_other() {
-    let mut ann = Operator::with_cluster(3, |it| it.has_gateway = true).await;
-    ann.declared.release = BAD_RELEASE;
-    ann.ctl("up").await.fails(Kind::Partly).prints("is running release aaaaaaaaaaaa");
-    assert_eq!(starts(&ann), [1, 3, 1, 1]);
-    ann.declared.release = 'a';
-    ann.assert_converged().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,31 +54,6 @@ async fn stopped_node_stays_stopped_through_a_reboot_and_up_asks_before_it_start
     ann.ctl("up").await.asks(&[UndoStop]);
     ann.ctl("up --allow undo-stop").await.succeeds();
     ann.assert_converged().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn restart_and_reboot_of_a_gateway_with_clients_are_risks() {
-    let ann = Operator::with_cluster(3, |it| it.has_gateway = true).await;
-    for line in ["restart", "restart -n gw", "restart --reboot -n gw"] {
-        ann.ctl(line).await.asks(&[Disconnect]);
-    }
-    assert_eq!(ann.world().machine(GATEWAY).start_count, 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn second_operator_fails_on_the_lock_or_waits_and_plans_again() {
-    let ann = Operator::with_cluster(3, |_| ()).await;
-    let bob = ann.colleague();
-    let later = async |line| {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        bob.ctl(line).await
-    };
-    let (first, second) = tokio::join!(ann.ctl("restart"), later("restart"));
-    first.succeeds();
-    second.fails(Kind::Lock).prints("ann has held the lock");
-    let (first, second) = tokio::join!(ann.ctl("restart"), later("restart --lock-wait"));
-    [first, second].into_iter().for_each(|outcome| drop(outcome.succeeds()));
-    assert_eq!(starts(&ann), [4; 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -167,22 +119,18 @@ async fn plan_warns_of_a_restart_that_would_lose_the_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gateway_is_rolled_back_and_stopped_like_a_node() {
-    let mut ann = Operator::with_cluster(1, |it| it.has_gateway = true).await;
-    let release = |ann: &Operator| {
-        let mut world = ann.world();
-        world.machine(GATEWAY).process.as_ref().and_then(|it| it.deployment.release.chars().next())
-    };
-    ann.declared.release = BAD_RELEASE;
-    ann.ctl("up -n gw").await.fails(Kind::Partly).prints("does not work with its new release");
-    assert_eq!(release(&ann), Some('a'));
-    ann.declared.release = 'b';
-    ann.ctl("up -n gw").await.succeeds();
-    assert_eq!(release(&ann), Some('b'));
-    ann.ctl("rollback -n gw").await.succeeds();
-    assert_eq!(release(&ann), Some('a'));
-    ann.ctl("stop -n gw").await.succeeds();
-    ann.ctl("up").await.asks(&[UndoRollback]);
-    ann.ctl("up --allow undo-rollback").await.prints("--allow undo-stop");
-    assert_eq!(release(&ann), None);
+async fn unreachable_host_blocks_only_the_commands_that_select_it() {
+    let ann = Operator::with_cluster(5, |_| ()).await;
+    ann.world().machine(2).power_off();
+    let kill_n3 = || ann.world().machine(3).process = None;
+    kill_n3();
+    ann.ctl("start -n n3").await.succeeds().prints("Plan: start 1 node");
+    for line in ["start", "up"] {
+        kill_n3();
+        ann.ctl(line).await.fails(Kind::Ssh).prints("--skip-unreachable");
+        assert_eq!(ann.world().machine(3).release(), None);
+        ann.ctl(&format!("{line} --skip-unreachable")).await.fails(Kind::Ssh);
+        assert_eq!(ann.world().machine(3).release(), Some('a'));
+    }
+    ann.ctl("up --dry-run").await.fails(Kind::Ssh).never_prints("The hosts match the inventory");
 }

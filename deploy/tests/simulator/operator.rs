@@ -1,33 +1,24 @@
 //! An operator with an inventory, who types `paxosctl` commands. Everything below the command line
 //! and the terminal is the product's code.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use api::status::MemberRole;
 use api::users::fingerprint;
-use config::reader::Word;
-use deploy::artifacts::release::Release;
-use deploy::discovery::ids;
-use deploy::driver::{self, Driver, GroupPlan, Notice, Options};
-use deploy::plan::{
-    DesiredState, Group, MemberChange, Operation, Patch, Quorum, Request, Risk, RiskKind,
-};
-use deploy::progress::Progress;
-use deploy::remote::ssh::Destination;
-use deploy::remote::{fleet, simulated};
+use deploy::plan::RiskKind;
+use deploy::remote::simulated;
+use deploy::status::{READ_TIMEOUT, StatusReader};
 use deploy::{Error, Kind, digest};
 use hosts::Inventory;
-use monitoring::health::{self, ClusterStatus, Expectations};
-use monitoring::sample::{Failure, Reading, Sample, Target, Via};
+use monitoring::health::{ClusterStatus, Health};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::network::{Fault, Links, Moment, Wire, machine_at};
-use super::world::{Consent, GATEWAY, World};
+use super::command::{Command, Terminal};
+use super::network::{Fault, Links, Moment, Wire};
+use super::world::{GATEWAY, MONITOR, Machine, World};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Node {
@@ -52,6 +43,9 @@ pub(super) struct Declared {
     pub(super) release: char,
     pub(super) preset: &'static str,
     pub(super) has_gateway: bool,
+    /// The number of gateways besides `gw`.
+    pub(super) more_gateways: u8,
+    pub(super) has_monitor: bool,
     /// The names in `tls.names`, or `None` for no TLS.
     pub(super) tls: Option<Vec<&'static str>>,
     /// Whether the hosts advertise their DNS names.
@@ -116,6 +110,12 @@ impl Outcome {
         self
     }
 
+    #[track_caller]
+    pub(super) fn never_prints(self, text: &str) -> Outcome {
+        assert!(!self.output.contains(text), "{text:?} is in:\n{}", self.output);
+        self
+    }
+
     /// Returns the commands that the error's hints suggest.
     pub(super) fn suggested(&self) -> Vec<String> {
         let errors = self.error.iter().flat_map(|error| error.others.iter().chain([error]));
@@ -147,6 +147,12 @@ impl Operator {
         Operator { name: "bob", declared, world, ..Operator::new(0) }
     }
 
+    /// Returns an operator with a copy of the inventory and of the world.
+    pub(super) fn fork(&self) -> Operator {
+        let world = Arc::new(Mutex::new(self.world().clone()));
+        Operator { declared: self.declared.clone(), world, ..Operator::new(0) }
+    }
+
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
         let mut world = self.world.lock().unwrap();
         world.advance();
@@ -166,7 +172,7 @@ impl Operator {
         }
     }
 
-    fn inventory(&self) -> Inventory {
+    pub(super) fn inventory(&self) -> Inventory {
         let Declared { nodes, preset, has_gateway, tls, uses_names, users, .. } = &self.declared;
         let host = |&Node { ref name, machine, id, is_learner }: &Node| {
             let role = if is_learner { "learner" } else { "voter" };
@@ -185,17 +191,22 @@ impl Operator {
                 Vec::from_iter(user.passwords.iter().map(|number| format!("$P{number}")));
             json!({ "name": name, "rules": user.rules, "password": variables })
         };
-        let gateway =
-            has_gateway.then(|| json!({ "name": "gw", "address": format!("192.0.2.{GATEWAY}") }));
+        let at = |number: u8| format!("192.0.2.{number}");
+        let gateways = has_gateway.then(|| json!({ "name": "gw", "address": at(GATEWAY) }));
+        let more = (1..=self.declared.more_gateways)
+            .map(|it| json!({ "name": format!("g{it}"), "address": at(GATEWAY + it) }));
         let tls = tls.as_ref().map_or(Value::Bool(false), |names| json!({ "names": names }));
-        let text = json!({
+        let mut text = json!({
             "schema": 1,
             "cluster": { "name": "demo", "config": preset },
             "security": { "tls": tls, "environment": "users.env" },
             "host": Vec::from_iter(nodes.iter().map(host)),
-            "gateway": Vec::from_iter(gateway),
+            "gateway": Vec::from_iter(gateways.into_iter().chain(more)),
             "user": Vec::from_iter(users.iter().map(user)),
         });
+        if self.declared.has_monitor {
+            text["monitoring"] = json!({ "host": { "address": at(MONITOR) } });
+        }
         let numbers = users.values().flat_map(|user| &user.passwords);
         let secrets = String::from_iter(numbers.map(|it| format!("P{it}={}\n", password(*it))));
         if self.has_secrets && !secrets.is_empty() {
@@ -211,27 +222,20 @@ impl Operator {
 
     /// Runs a command. Panics if it breaks a guarantee.
     pub(super) async fn ctl_with(&self, line: &str, fault: Option<(Fault, Moment)>) -> Outcome {
-        let words = Words(line.split(' ').collect());
-        let allowed = words.list("--allow").into_iter().map(|word| {
-            RiskKind::WORDS.iter().find(|(known, _)| *known == word).expect("a kind of risk").1
-        });
-        let terminal = Terminal { allowed: allowed.collect(), ..Terminal::default() };
+        let command = Command::new(self, line);
+        let terminal = Terminal::new(command.consent().risks);
         {
             let mut world = self.world();
             world.surprises.clear();
-            world.consent = Consent {
-                risks: terminal.allowed.clone(),
-                names_member: words.has("member"),
-                starts_nodes: words.has("start") || words.has("member") || words.has("-n"),
-                stops_all: words.has("--all"),
-            };
+            world.consent = command.consent();
             world.watches_gateway = !world.consent.stops_all
+                && !line.starts_with("destroy")
                 && world.members().len() > 1
-                && world.nodes_of_gateway().len() == world.members().len();
+                && world.nodes_of(GATEWAY).len() == world.members().len();
         }
         let wire = Arc::new(Wire::new(self.world.clone(), fault));
         let command =
-            simulated::run_in(Arc::new(Links(wire.clone())), Box::pin(self.run(&words, &terminal)));
+            simulated::run_in(Arc::new(Links(wire.clone())), Box::pin(command.run(&terminal)));
         let result = tokio::select! {
             biased;
             () = wire.killed.notified() => Err(Error::new(Kind::Interrupted, "killed")),
@@ -241,6 +245,7 @@ impl Operator {
         tokio::time::sleep(Duration::from_millis(20)).await;
         let mut output =
             format!("{} runs {line} with {fault:?}\n{}", self.name, terminal.output.borrow());
+        output += &terminal.steps.lock().unwrap();
         for error in
             result.as_ref().err().into_iter().flat_map(|it| [it].into_iter().chain(&it.others))
         {
@@ -260,81 +265,26 @@ impl Operator {
         }
     }
 
-    /// Returns whether the hosts differed from the inventory.
-    async fn run(&self, words: &Words<'_>, terminal: &Terminal) -> deploy::Result<bool> {
-        let mut inventory = self.inventory();
-        let destination = |host: &hosts::Host| Destination::of(&inventory, host);
-        let mut nodes = fleet::connect(&Vec::from_iter(&inventory.hosts), 8, destination).await;
-        ids::identify(&mut inventory, &mut nodes).await;
-        if let ["member", "rebuild", name, ..] = words.0[..] {
-            driver::renew_id(&mut inventory, &mut nodes, name).await?;
-        }
-        let release = Release {
-            path: "/dev/null".into(),
-            digest: self.declared.release.to_string().repeat(64),
-            bytes: 0,
-            store_versions: None,
-            version: None,
-            local_only: None,
-        };
-        let releases = &BTreeMap::from([("x86_64".to_owned(), release)]);
-        let fresh_uuid = &format!("{:032x}", self.world().counter);
-        let desired = DesiredState { inventory: &inventory, releases, fresh_uuid };
-        let (own_machine, names) = (Default::default(), words.list("-n"));
-        let mut request =
-            Request::new(words.operation(&own_machine), desired, self.name.to_owned());
-        request.selected.retain(|host| names.is_empty() || names.contains(&host.name));
-        (request.has_selection, request.named_hosts) = (!names.is_empty(), &names);
-        request.is_dry_run = words.has("--dry-run");
-        request.patch =
-            words.value("--run").map(|line| Patch { line, timeout: Duration::from_secs(60) });
-        let options = Options {
-            skips_unreachable: words.has("--skip-unreachable"),
-            lock_deadline: words
-                .has("--lock-wait")
-                .then(|| tokio::time::Instant::now() + Duration::from_secs(600)),
-            // Waiting is free, but each poll takes CPU time.
-            health_timeout: Duration::from_secs(3),
-            catch_up_timeout: Duration::from_secs(3),
-            boot_timeout: Duration::from_secs(20),
-            ..Options::new(words.0.join(" "), 8)
-        };
-        let applied = Driver::new(request, &nodes, terminal, options).run().await?;
-        if !words.has("member") {
-            Error::merge([&applied.skipped_nodes[..], &applied.failed_services].concat())?;
-        }
-        if !words.has("--dry-run") {
-            applied.ensure_no_difference_remains()?;
-        }
-        match applied.postponed_upgrades.is_empty() {
-            true => Ok(applied.has_differences()),
-            false => Err(Error::new(Kind::Partly, "a restart was postponed")),
-        }
+    /// Returns what `paxosctl status` concludes.
+    pub(super) async fn status(&self) -> ClusterStatus {
+        let inventory = self.inventory();
+        let read = async { StatusReader::new(&inventory, true).await.read(READ_TIMEOUT).await };
+        let wire = Arc::new(Wire::new(self.world.clone(), None));
+        simulated::run_in(Arc::new(Links(wire)), Box::pin(read)).await
     }
 
-    /// Returns what `paxosctl status` concludes from the nodes.
-    pub(super) fn status(&self) -> ClusterStatus {
-        let (mut inventory, mut world) = (self.inventory(), self.world());
-        let mut witnesses = BTreeMap::new();
-        for host in &inventory.hosts {
-            witnesses.extend(
-                world.status(machine_at(&host.address)).map(|it| (host.name.clone(), (&it).into())),
-            );
-        }
-        ids::assign(&mut inventory, &witnesses);
-        let sample = |host: &hosts::Host| {
-            let number = machine_at(&host.address);
-            let target = Target { node: host.name.clone(), id: host.id, ..Target::default() };
-            let outcome = match world.status(number) {
-                Some(status) => Reading { status, via: Via::Http }.of(&target),
-                None if world.machine(number).is_off => Err(Failure::Unreachable(String::new())),
-                None => Err(Failure::Stopped(String::new())),
-            };
-            Sample { target, outcome }
-        };
-        let samples = Vec::from_iter(inventory.hosts.iter().map(sample));
-        let voters = inventory.voters().map(|host| host.id).collect();
-        health::evaluate(&samples.into(), &Expectations { voters, ..Expectations::default() })
+    /// Checks the cause of the first problem that `status` shows, and returns its command.
+    pub(super) async fn advice(&self, cause: &str) -> String {
+        self.wait(Duration::ZERO).await;
+        let problems = self.status().await.problems;
+        let first = problems.first().filter(|it| it.cause.to_string().contains(cause));
+        let first = first.unwrap_or_else(|| panic!("{cause:?} is not first in {problems:#?}"));
+        first.next_command().map(ToString::to_string).unwrap_or_default()
+    }
+
+    /// Returns one value for each machine.
+    pub(super) fn each<T>(&self, read: impl Fn(&Machine) -> T) -> Vec<T> {
+        self.world().machines.values().map(read).collect()
     }
 
     /// Returns how the world differs from the inventory, without asking `paxosctl`.
@@ -362,6 +312,7 @@ impl Operator {
             .iter()
             .map(|it| it.machine)
             .chain(declared.has_gateway.then_some(GATEWAY))
+            .chain(declared.has_monitor.then_some(MONITOR))
         {
             let process = world.machines.get(&number).and_then(|it| it.process.as_ref());
             let running = process
@@ -376,7 +327,7 @@ impl Operator {
         if declared.has_gateway {
             expect(
                 "nodes of the gateway",
-                world.nodes_of_gateway().len().to_string(),
+                world.nodes_of(GATEWAY).len().to_string(),
                 declared.nodes.len().to_string(),
             );
         }
@@ -401,99 +352,7 @@ impl Operator {
         assert_eq!(self.differences(), [""; 0]);
         let outcome = self.ctl("up --dry-run").await.succeeds();
         assert!(!outcome.has_differences, "{}", outcome.output);
-        assert_eq!(self.status().verdict, health::Health::Healthy, "{:?}", self.status().problems);
+        let status = self.status().await;
+        assert_eq!(status.verdict, Health::Healthy, "{:?}", status.problems);
     }
-}
-
-struct Words<'a>(Vec<&'a str>);
-
-impl<'a> Words<'a> {
-    fn has(&self, word: &str) -> bool {
-        self.0.contains(&word)
-    }
-
-    fn value(&self, option: &str) -> Option<&'a str> {
-        self.0.iter().skip_while(|word| **word != option).nth(1).copied()
-    }
-
-    fn list(&self, option: &str) -> Vec<String> {
-        self.value(option).iter().flat_map(|text| text.split(',')).map(str::to_owned).collect()
-    }
-
-    fn operation(&self, own_machine: &'a deploy::protocol::Machine) -> Operation<'a> {
-        match self.0[..] {
-            ["up", "--new-ca", ..] => Operation::ReplaceCa,
-            ["up", "--no-restart", ..] => Operation::Reload,
-            ["up", ..] => Operation::Up { saved_pins: None },
-            ["start", ..] => Operation::Start,
-            ["restart", "--reboot", ..] => Operation::Reboot { own_machine },
-            ["restart", ..] => Operation::Restart,
-            ["rollback", ..] => Operation::RollBack,
-            ["stop", "--all", ..] => Operation::Stop { quorum: Quorum::MayBeLost },
-            ["stop", ..] => Operation::Stop { quorum: Quorum::Keep },
-            ["member", "add", name, ..] => Operation::Member(MemberChange::Add(name)),
-            ["member", "promote", name, ..] => Operation::Member(MemberChange::Promote(name)),
-            ["member", "remove", name, ..] => Operation::Member(MemberChange::Remove(name)),
-            ["member", "rebuild", name, ..] => Operation::Member(MemberChange::Rebuild(name)),
-            ["member", "replace", old, new, ..] => {
-                Operation::Member(MemberChange::Replace { old, new })
-            }
-            _ => panic!("the simulator has no command {:?}", self.0),
-        }
-    }
-}
-
-/// Answers yes to everything but the risks that are not `allowed`.
-#[derive(Default)]
-struct Terminal {
-    allowed: BTreeSet<RiskKind>,
-    declined: RefCell<BTreeSet<RiskKind>>,
-    output: RefCell<String>,
-}
-
-impl Terminal {
-    fn say(&self, line: impl std::fmt::Display) {
-        *self.output.borrow_mut() += &format!("{line}\n");
-    }
-}
-
-impl driver::Operator for Terminal {
-    fn show(&self, plans: &[GroupPlan<'_>], _: usize) {
-        for GroupPlan { plan, .. } in
-            plans.iter().filter(|it| matches!(it.group, Group::Nodes) || it.plan.differs())
-        {
-            plan.lines().into_iter().chain([plan.summary()]).for_each(|line| self.say(line));
-        }
-    }
-
-    fn accept(&self, risks: &BTreeSet<Risk>) -> deploy::Result<()> {
-        let open =
-            Vec::from_iter(risks.iter().map(|it| it.kind).filter(|it| !self.allowed.contains(it)));
-        self.declined.borrow_mut().extend(&open);
-        if open.is_empty() { Ok(()) } else { Err(Error::usage("a risk was not allowed")) }
-    }
-
-    fn confirm(&self, _: &[GroupPlan<'_>]) -> deploy::Result<()> {
-        Ok(())
-    }
-
-    fn notify(&self, notice: Notice<'_>) {
-        match notice {
-            Notice::Warnings(texts) => texts.iter().for_each(|text| self.say(text)),
-            Notice::CaInUse(path, certificates) => save(path, certificates),
-            _ => {}
-        }
-    }
-
-    fn progress(&self, _: Group<'_>) -> Progress {
-        Progress::new(|_| ())
-    }
-
-    fn is_interrupted(&self) -> bool {
-        false
-    }
-}
-
-fn save(path: &Path, text: &str) {
-    std::fs::write(path, text).unwrap();
 }

@@ -167,7 +167,7 @@ impl History {
         {
             assert_eq!(self.ann.differences(), [""; 0], "`up` has succeeded");
         }
-        if self.ann.status().verdict == Health::Healthy {
+        if self.ann.status().await.verdict == Health::Healthy {
             let world = self.ann.world();
             let is_healthy =
                 world.leader().is_some() && world.voters().iter().all(|id| world.responds(*id));

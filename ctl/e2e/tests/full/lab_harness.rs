@@ -573,19 +573,4 @@ impl Releases {
         }
         Some(self.name())
     }
-
-    /// Runs `up` until the first node has been restarted, and returns the name of that node.
-    pub(crate) fn up_until_a_restart(&self) -> (Child, String) {
-        let mut up = self.site.command(&self.inventory, &["up"]);
-        let mut tool = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut reader = BufReader::with_capacity(1, tool.stderr.take().unwrap());
-        let mut line = String::new();
-        while !line.contains("  started ") {
-            line.clear();
-            assert!(reader.read_line(&mut line).unwrap() > 0, "no node was restarted");
-        }
-        let name = line.split_whitespace().next().unwrap().to_owned();
-        tool.stderr = Some(reader.into_inner());
-        (tool, name)
-    }
 }

@@ -16,7 +16,6 @@ mod failover_dropped;
 mod first_cluster;
 mod history;
 mod hostile_hosts;
-mod interrupted;
 mod inventory_copies;
 mod lifecycle;
 mod loopback;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::format::{pluralize, printable, sanitize_text};
 use deploy::artifacts::release::default_binary;
+use deploy::status::StatusReader;
 use hosts::Inventory;
 use migration::{
     Conflict, Effect, Endpoint, ExistingKeys, Operator, Plan, Recovered, Recovery, Side, Summary,
@@ -17,7 +18,6 @@ use super::operator::Terminal;
 use super::{Options, errors, open_cluster};
 use crate::cluster::{self, discovery};
 use crate::commands::from_backup::{self, OpenBackup};
-use crate::commands::status::StatusReader;
 use crate::error::{Error, Result};
 use crate::job::Context;
 use crate::local::{LocalCluster, Spec, ports};

@@ -4,12 +4,12 @@ use api::format::{duration, size};
 use api::messages::{Verb, message};
 use deploy::discovery::facts::{Data, Facts, Identity};
 use deploy::protocol::Boot;
+use deploy::status::host_problems;
 use hosts::{Host, Inventory};
 use monitoring::health::{Problem, Relation, Severity};
 use serde_json::{Value, json};
 
 use super::Details;
-use super::reader::host_problems;
 use crate::cluster;
 use crate::error::Result;
 use crate::job::Context;

@@ -5,13 +5,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use api::format::{group_digits, size};
+use deploy::status::{READ_TIMEOUT, SSH_RETRY_DELAY, StatusReader};
 use monitoring::date::rfc3339;
 use monitoring::health::{ClusterStatus, Health};
 use monitoring::sample::ServiceSample;
 
-use super::logins::SSH_RETRY_DELAY;
 use super::view::{self, Extras};
-use super::{READ_TIMEOUT, StatusReader};
 use crate::job::Context;
 use crate::ui::View;
 

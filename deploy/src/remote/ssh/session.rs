@@ -136,7 +136,7 @@ impl Session {
 
     /// Returns whether [`Session::shared`] has been called for this host.
     pub fn is_shared(name: &str) -> bool {
-        SHARED.has(|destination| destination.name == name)
+        simulated::network().is_some() || SHARED.has(|destination| destination.name == name)
     }
 
     fn is_alive(&self) -> bool {
@@ -277,7 +277,11 @@ impl Session {
             Transport::Ssh(ssh) => ssh,
             Transport::Simulated(connection) => {
                 let response = connection.exchange(request).await.map_err(lost_error)?;
-                let json = response.map_err(|failure| self.explain(action, failure))?;
+                let simulated::Response { data, json } =
+                    response.map_err(|it| self.explain(action, it))?;
+                if !data.is_empty() {
+                    receiver.receive(&data, data.len() as u64).await.map_err(lost_error)?;
+                }
                 return serde_json::from_str(&json).map_err(|cause| lost_error(cause.into()));
             }
         };

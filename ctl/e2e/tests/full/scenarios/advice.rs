@@ -34,7 +34,6 @@ type Step = (&'static str, fn(&Cluster), &'static str);
 
 fn nothing(_: &Cluster) {}
 
-/// The first three states run in CI.
 const STATES: &[State] = &[
     State {
         name: "node stopped by an operator",
@@ -171,13 +170,6 @@ mod long_runs {
         {
             cluster.check(state);
         }
-    }
-
-    #[test]
-    #[ignore = "long run"]
-    fn output_is_short_and_the_advice_for_common_states_works() {
-        let Some(cluster) = Cluster::new("advice") else { return };
-        STATES[..3].iter().for_each(|state| cluster.check(state));
     }
 }
 

@@ -47,23 +47,6 @@ mod long_runs {
         check_cells(MAJORITY, "majority");
     }
 
-    /// The volume is permanently gone, so the operator overrides the safety check.
-    #[test]
-    #[ignore = "long run"]
-    fn override_replaces_a_volume_that_is_gone_for_good() {
-        let Some(cluster) = Cluster::new() else { return };
-        cluster.site.write_keys("n3", "k", KEY_COUNT);
-        cluster.reboot("n1");
-        cluster.ctl("member rebuild n1 --yes --allow missing-data,intact-data").expect(2);
-        cluster.ctl("member rebuild n1 --yes --allow unmounted-volume").expect(0);
-        cluster.expect_all_keys();
-
-        cluster.reboot("n2");
-        cluster.reboot("n3");
-        cluster.ctl("recover --yes --accept-data-loss NAME --allow unmounted-volume").expect(0);
-        cluster.expect_all_keys();
-    }
-
     /// Covers what is different under systemd: the unit's sandbox hides mounts, and the host starts
     /// its node without an operator.
     #[test]

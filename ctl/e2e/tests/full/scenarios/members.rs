@@ -1,11 +1,10 @@
 //! Tests the `paxosctl member` commands on lab hosts while clients are writing: growing and
-//! shrinking a cluster, replacing hosts, and resuming an interrupted command.
+//! shrinking a cluster, and replacing hosts.
 //!
 //! The tests check that clients get only retryable errors, that no write is lost, and that a
 //! removed node never votes again. They print the longest gap between acknowledged writes.
 
 mod edits;
-mod interrupted;
 
 use std::fs;
 use std::path::PathBuf;
@@ -254,20 +253,6 @@ fn replaced_while_n3_was_stopped(lab: &str) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// Removing a member must warn if a learner is down, because after a restart that learner would
-/// still trust the removed member's key.
-#[test]
-#[ignore = "needs root"]
-fn removal_warns_if_a_learner_missed_it() {
-    let Some(cluster) = Cluster::new("missed", 3, 2) else { return };
-    cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
-    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
-    cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
-    let warning = "a member that missed the removal";
-    cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0).prints(warning);
-    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_prints(warning);
-}
-
 /// Removing a member must warn if a learner has not fsynced the removal, because after a crash that
 /// learner would trust the removed member's key again.
 #[test]
@@ -322,50 +307,6 @@ fn follow_the_advice_for_a_lost_host() {
 
 mod long_runs {
     use super::*;
-
-    /// Three hosts are replaced by three others: first the leader, then a running follower, then a
-    /// dead one.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "long run"]
-    async fn three_hosts_are_replaced_by_three_others_under_load() {
-        let Some(cluster) = Cluster::new("swap", 6, 3) else { return };
-        cluster.ctl(&["member", "lead", "n1"]).expect(0);
-        // No client uses n3, because its host is switched off later. Its clients' pending writes
-        // would have an unknown outcome, which this test does not allow.
-        let load = Load::start(LoadSpec::new(cluster.target(&["n1", "n2", "n4", "n5", "n6"]), 16));
-        await_more_writes(&load).await;
-        let stats = load.stats().clone();
-        for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5), ("n3", "n6", 6)] {
-            if old == "n3" {
-                cluster.ctl(&["member", "lead", "n5"]).expect(0);
-                await_more_writes(&load).await;
-                cluster.site.lab.power_off("n3").unwrap();
-            }
-            cluster.write_host(new, id, new, "");
-            stats.reset_gap();
-            let output = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-            output.prints("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
-            await_more_writes(&load).await;
-            show(&format!(
-                "replace {old} by {new}: longest time without an acknowledged write {:?}",
-                stats.longest_gap()
-            ));
-            if old != "n3" {
-                let left = cluster.site.lab.output(old, "cat /var/lib/paxos/tombstone").unwrap();
-                assert!(left.contains("removed by configuration"), "{left}");
-                assert!(cluster.site.lab.processes(old, "paxos-node").unwrap().is_empty());
-            }
-        }
-        assert_eq!(cluster.voters(), ["n4", "n5", "n6"]);
-        cluster.ctl(&["up"]).expect(0);
-        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).prints("No changes");
-        cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
-        // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
-        // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed.
-        // Both errors mean that the command was not executed.
-        let target = cluster.target(&["n4", "n5", "n6"]);
-        verify_writes(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
-    }
 
     /// An unsafe change must be rejected with a message that suggests a fix. While the inventory
     /// and the membership differ, every command must suggest the same fix.
@@ -452,17 +393,6 @@ mod long_runs {
             .prints("commented out the [[host]]");
         let audit = cluster.ctl(&["debug", "audit"]).expect(0);
         audit.prints("member add n4").prints("member remove n3").prints("member lead n1");
-    }
-
-    /// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 has the address of
-    /// no other current member. `up` must start n3 and give it the address of a current member.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "long run"]
-    async fn pitfall_113_member_returns_after_all_others_were_replaced() {
-        let Some(cluster) = replaced_while_n3_was_stopped("slept") else { return };
-        cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).prints("was given the address of");
-        cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 node");
-        assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
     }
 
     #[test]

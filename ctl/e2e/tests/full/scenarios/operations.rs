@@ -78,28 +78,6 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     site.ctl(inventory, &["up"]).expect(0);
 }
 
-/// Two runs start at the same time, but must not overlap. One does the work. The other fails or
-/// finds nothing to do.
-#[test]
-#[ignore = "needs root"]
-fn pitfall_95_two_runs_never_overlap() {
-    let Some(site) = Site::new("both", 3) else { return };
-    let inventory = &site.open_inventory();
-    let start = || {
-        let mut up = site.command(inventory, &["up"]);
-        up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
-    };
-    let (one, two) = (start(), start());
-    let both = [one, two].map(|tool| CommandOutput::of(tool.wait_with_output().unwrap()));
-    let codes = [both[0].code, both[1].code];
-    assert!(codes.contains(&0), "{both:?}");
-    assert!(codes.iter().all(|code| [0, 7, 8].contains(code)), "{both:?}");
-    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
-    for host in site.lab.host_names() {
-        assert_eq!(site.lab.processes(&host, "paxos-node").unwrap().len(), 1, "on {host}");
-    }
-}
-
 /// After Ctrl-C, `paxosctl` finishes the current step, releases the lock and explains how to
 /// continue.
 #[test]
@@ -261,6 +239,44 @@ fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
 }
 
+/// The nodes of a cluster can be started and stopped even if one of its hosts is broken.
+#[test]
+#[ignore = "needs root"]
+fn cluster_with_a_broken_host_can_be_started_and_stopped() {
+    let Some(site) = Site::new("rest", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    // `paxosctl` cannot write to n3's deploy directory, but must still be able to start n1.
+    let mount = "mount --bind /opt/paxos /opt/paxos && mount -o remount,bind,ro /opt/paxos";
+    site.lab.output("n3", mount).unwrap();
+    site.kill_node("n1");
+    site.ctl(inventory, &["start", "--dry-run"]).expect(0).prints("Plan: start 1 node");
+    site.ctl(inventory, &["start"])
+        .expect(4)
+        .prints("error[REMOTE] n3")
+        .prints("--skip-unreachable");
+    let output = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
+    output.prints("Plan: start 1 node").prints("is read-only");
+    site.lab.output("n3", "umount -l /opt/paxos").unwrap();
+
+    site.lab.power_off("n3").unwrap();
+    site.ctl(inventory, &["stop", "--all", "--yes"])
+        .expect(3)
+        .prints("error[SSH] n3")
+        .prints("--skip-unreachable");
+    let name = site.lab.name().to_owned();
+    site.ctl(inventory, &["destroy", "--yes-destroy", &name])
+        .expect(3)
+        .prints("only if all nodes can be stopped");
+    site.ctl(inventory, &["stop", "--all", "--yes", "--skip-unreachable"])
+        .expect(9)
+        .prints("error[PARTLY]")
+        .prints("error[SSH] n3");
+    for host in ["n1", "n2"] {
+        assert!(site.lab.processes(host, "paxos-node").unwrap().is_empty(), "on {host}");
+    }
+}
+
 /// `start` and `up` need the state of the selected hosts only.
 #[test]
 #[ignore = "needs root"]
@@ -345,24 +361,6 @@ mod long_runs {
         );
         site.ctl(inventory, &HEALTHY).expect(0);
         assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
-    }
-
-    /// The operator's laptop goes to sleep during a command. The hosts must release the lock
-    /// automatically, and the command must change nothing after it wakes up.
-    #[test]
-    #[ignore = "long run"]
-    fn pitfall_92_lock_of_a_silent_operator_expires() {
-        let Some(site) = Site::new("asleep", 1) else { return };
-        let inventory = &site.open_inventory();
-        let mut up = site.command(inventory, &["up"]);
-        let mut up = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        read_until(up.stderr.as_mut().unwrap(), "==> ");
-        kill_process(Pid::from_child(&up), Signal::STOP).unwrap();
-        let other = site.ctl(inventory, &["up", "--lock-wait", "5m"]);
-        kill_process(Pid::from_child(&up), Signal::CONT).unwrap();
-        other.expect(0).prints("waiting for the operator lock");
-        assert_ne!(CommandOutput::of(up.wait_with_output().unwrap()).code, 0);
-        site.ctl(inventory, &["up"]).expect(0).prints("No changes");
     }
 }
 

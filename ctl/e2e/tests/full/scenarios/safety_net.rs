@@ -59,12 +59,6 @@ mod long_runs {
         restore_and_recover(&MIXES[1], DROP_SSH_FIRST);
         restore_and_recover(&MIXES[2], KILL_FIRST);
     }
-
-    #[test]
-    #[ignore = "long run"]
-    fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
-        restore_and_recover(&MIXES[0], EVERY_OTHER_STEP);
-    }
 }
 
 fn install_upgrade_and_restart(kinds: &[HostKind], interruptions: Interruptions) {

@@ -1,10 +1,11 @@
 //! Adds the hosts' crash reports to the status when a client request keeps crashing the nodes.
 
-use deploy::discovery::crashes;
-use deploy::discovery::facts::AllFacts;
 use hosts::Inventory;
 use monitoring::health::Problem;
 use monitoring::sample::{Failure, Sample};
+
+use crate::discovery::crashes;
+use crate::discovery::facts::AllFacts;
 
 /// Marks each crashing node's poll result as `Failure::Crashing`, and returns the problem that
 /// causes the crashes. `facts` covers only the hosts that were queried over ssh.

@@ -2,20 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use deploy::discovery::cluster_state;
-use deploy::remote::fleet::{Fleet, Member};
-use deploy::remote::ssh::{Destination, Session, direct_address};
 use hosts::{Host, Inventory};
 use monitoring::sample::{Failure, Target};
 use monitoring::scrape::Fallback;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::discovery::cluster_state;
+use crate::remote::fleet::{Fleet, Member};
+use crate::remote::simulated;
+use crate::remote::ssh::{Destination, Session, direct_address};
 
 /// Timeout for sshd to accept a connection, which a running host does immediately.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between ssh attempts, because sshd blocks clients that connect too often.
-pub(super) const SSH_RETRY_DELAY: Duration = Duration::from_secs(10);
+pub const SSH_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The result of an ssh login. A failure carries the time at which it occurred.
 type Login = Result<Member, (Instant, Failure)>;
@@ -58,7 +61,7 @@ pub(super) async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member,
     };
     // Log in from a separate task, so that a poll timeout does not cancel the login while the user
     // is typing a password.
-    tokio::spawn(log_in)
+    simulated::spawn(log_in)
         .await
         .map_err(|ended| Failure::NoResponse(ended.to_string()))?
         .map(|session| Member { host: Arc::new(host.clone()), session })

@@ -2,23 +2,24 @@
 
 use std::pin::pin;
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::messages::{Verb, message};
 use api::service::{Role, Status};
 use api::status::newest_configuration;
-use deploy::discovery::facts;
-use deploy::remote::fleet::in_parallel;
-use deploy::remote::ssh::Session;
-use deploy::role;
-use deploy::role::report::{Report, read_through_ssh};
 use hosts::{Host, Inventory};
 use monitoring::health::{Observations, Problem, Relation, Severity};
 use monitoring::sample::{Failure, ServiceSample};
 use monitoring::scrape::scrape_service;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::logins::log_in;
+use crate::discovery::facts;
+use crate::remote::fleet::in_parallel;
+use crate::remote::ssh::Session;
+use crate::role;
+use crate::role::report::{Report, read_through_ssh};
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(1);
 /// ssh is tried as well once HTTP has taken this long.
@@ -80,8 +81,8 @@ pub(super) async fn read(
     in_parallel(hosts.iter().collect(), hosts.len(), read_in_time).await
 }
 
-/// Whether [`read`] ran out of time. With ssh, that is the only reason not to check a service.
-pub(super) fn is_incomplete(samples: &[ServiceSample]) -> bool {
+/// Whether reading the services ran out of time. With ssh, that is the only reason not to check a service.
+pub fn is_incomplete(samples: &[ServiceSample]) -> bool {
     samples.iter().any(|sample| matches!(sample.outcome, Err(Failure::NotChecked(_))))
 }
 
@@ -96,7 +97,7 @@ async fn read_over_http(inventory: &Inventory, host: &Host) -> Result<Status, Fa
 
 async fn read_over_ssh(inventory: &Inventory, host: &Host) -> Result<Status, Failure> {
     let member = log_in(inventory, host).await?;
-    let no_response = |error: deploy::Error| Failure::NoResponse(error.to_string());
+    let no_response = |error: crate::Error| Failure::NoResponse(error.to_string());
     match read_through_ssh(&member).await.map_err(no_response)? {
         Report::Running(status) => Ok(*status),
         Report::Unresponsive => Err(Failure::Frozen("it is running but not responding".to_owned())),

@@ -1,20 +1,18 @@
 //! Observes a cluster for the health model: over HTTP where possible, and over ssh otherwise.
 
+mod crashes;
+mod logins;
+mod services;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::messages::{Command, Verb, message};
 use api::status::NodeStatus;
-use deploy::discovery::facts::{self, AllFacts, Facts};
-use deploy::discovery::start_failure::StartFailure;
-use deploy::discovery::{ids, unfinished};
-use deploy::plan::lost_cluster;
-use deploy::remote::diagnosis;
-use deploy::remote::fleet::Fleet;
-use deploy::remote::route::{Port, Routes};
+use futures_util::future::join_all;
 use hosts::{Host, Inventory};
 use monitoring::health::{
     self, ClusterStatus, Expectations, Health, Observations, Problem, Relation, Row, Severity,
@@ -22,12 +20,22 @@ use monitoring::health::{
 };
 use monitoring::sample::{Failure, Sample, ServiceSample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
-use tokio::task::JoinSet;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
-use super::logins::{Logins, ssh_fallback};
-use super::{READ_TIMEOUT, crashes, services};
+pub use self::logins::SSH_RETRY_DELAY;
+use self::logins::{Logins, ssh_fallback};
+pub use self::services::is_incomplete;
+use crate::discovery::facts::{self, AllFacts, Facts};
+use crate::discovery::start_failure::StartFailure;
+use crate::discovery::{ids, unfinished};
+use crate::plan::lost_cluster;
+use crate::remote::diagnosis;
+use crate::remote::fleet::Fleet;
+use crate::remote::route::{Port, Routes};
+use crate::remote::simulated;
 
+/// Timeout for polling all nodes once. Only a slow ssh login takes this long.
+pub const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// Stop polling this long before the command's deadline, to leave time to show the result.
 const OUTPUT_MARGIN: Duration = Duration::from_millis(200);
 
@@ -56,7 +64,10 @@ impl StatusReader {
     }
 
     async fn create(inventory: &Inventory, with_ssh: bool, fleet: &Fleet) -> StatusReader {
-        let routes = Routes::find(inventory, Port::Http).await;
+        let routes = match simulated::network() {
+            Some(_) => Routes::advertised(Port::Http),
+            None => Routes::find(inventory, Port::Http).await,
+        };
         let target = |host: &Host| Target {
             node: host.name.clone(),
             id: Target::UNKNOWN_ID,
@@ -89,9 +100,17 @@ impl StatusReader {
 
     /// Polls all nodes. Returns one result per host, in inventory order.
     pub async fn samples(&self) -> Vec<Sample> {
-        let limits = Deadlines::within(READ_TIMEOUT);
-        let samples = scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await;
-        self.identify(samples, &BTreeMap::new())
+        self.identify(self.scrape(READ_TIMEOUT).await, &BTreeMap::new())
+    }
+
+    async fn scrape(&self, within: Duration) -> Vec<Sample> {
+        let mut limits = Deadlines::within(within);
+        if simulated::network().is_some() {
+            limits.http = Duration::ZERO;
+        } else if self.is_logged_in {
+            limits.http = limits.http.min(services::HTTP_HEAD_START);
+        }
+        scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await
     }
 
     /// Determines the ids of the hosts from their nodes' `samples` and from the `facts` of some of
@@ -117,18 +136,18 @@ impl StatusReader {
         self.evaluate(&self.observe(within).await)
     }
 
-    pub(super) async fn observe(&self, within: Duration) -> Observations {
+    pub async fn observe(&self, within: Duration) -> Observations {
         let (nodes, services) =
             tokio::join!(self.observe_nodes(within), self.read_services(within));
         Observations { services, ..nodes }
     }
 
-    pub(super) async fn read_services(&self, within: Duration) -> Vec<ServiceSample> {
+    pub async fn read_services(&self, within: Duration) -> Vec<ServiceSample> {
         let with_ssh = self.fallback.is_some();
         services::read(&self.inventory(), with_ssh, within.saturating_sub(OUTPUT_MARGIN)).await
     }
 
-    pub(super) fn evaluate(&self, observations: &Observations) -> ClusterStatus {
+    pub fn evaluate(&self, observations: &Observations) -> ClusterStatus {
         let mut observations = observations.clone();
         let outdated = services::find_outdated(&self.inventory(), &observations);
         observations.from_hosts.extend(outdated);
@@ -137,19 +156,16 @@ impl StatusReader {
 
     /// Polls the nodes, and looks for the causes of their problems on their hosts. The services
     /// are marked as not checked.
-    pub(super) async fn observe_nodes(&self, within: Duration) -> Observations {
+    pub async fn observe_nodes(&self, within: Duration) -> Observations {
         let within = within.saturating_sub(OUTPUT_MARGIN);
-        let (mut limits, deadline) = (Deadlines::within(within), Instant::now() + within);
-        if self.is_logged_in {
-            limits.http = limits.http.min(services::HTTP_HEAD_START);
-        }
-        let scraped = scrape::scrape_all(&self.targets, limits, self.fallback.clone()).await;
+        let deadline = Instant::now() + within;
+        let scraped = self.scrape(within).await;
         let nodes = self.identify(scraped.clone(), &BTreeMap::new());
         // What the nodes say about themselves determines which hosts are worth inspecting.
         let preliminary = health::evaluate(&nodes.clone().into(), &self.expectations());
         let ((mut found, timed_out), unfinished) = tokio::join!(
             self.inspect_hosts(&nodes, preliminary.verdict, deadline),
-            timeout_at(deadline.into(), self.find_unfinished_command(&preliminary.rows))
+            timeout_at(deadline, self.find_unfinished_command(&preliminary.rows))
         );
         // Only its host knows the id of a node that is down.
         let mut nodes = self.identify(scraped, &found);
@@ -206,17 +222,15 @@ impl StatusReader {
             // Do not retry a host to which ssh has just failed.
             Err(failure) => !matches!(failure, NoResponse(_) | Unreachable(_) | LoginFailed(_)),
         };
-        let mut reads = JoinSet::new();
-        for sample in samples.iter().filter(needs_inspection).filter(|_| self.fallback.is_some()) {
-            let (name, logins) = (sample.target.node.clone(), self.logins.clone());
-            reads.spawn(async move {
-                let read = async { facts::read(&logins.member(&name).await.ok()?).await.ok() };
-                let outcome = timeout_at(deadline.into(), read).await;
-                (name, outcome)
-            });
-        }
+        let inspect = async |sample: &Sample| {
+            let name = sample.target.node.clone();
+            let read = async { facts::read(&self.logins.member(&name).await.ok()?).await.ok() };
+            let outcome = timeout_at(deadline, read).await;
+            (name, outcome)
+        };
+        let chosen = samples.iter().filter(needs_inspection).filter(|_| self.fallback.is_some());
         let (mut facts, mut timed_out) = (BTreeMap::new(), Vec::new());
-        for (name, outcome) in reads.join_all().await {
+        for (name, outcome) in join_all(chosen.map(|sample| inspect(sample))).await {
             match outcome {
                 Ok(found) => facts.extend(found.map(|found| (name, found))),
                 Err(_) => timed_out.push(name),
@@ -309,7 +323,7 @@ fn unfinished_encryption(inventory: &Inventory, nodes: &[Sample]) -> Option<Prob
 /// Returns the problems that a host's `facts` reveal. A running node reports its own problems, so
 /// a failed start is only considered if the node `is_unread`. The presence of a process does not
 /// mean that the start succeeded, because the host keeps restarting a failing node.
-pub(super) fn host_problems(host: &Host, facts: &Facts, is_unread: bool) -> Vec<Problem> {
+pub fn host_problems(host: &Host, facts: &Facts, is_unread: bool) -> Vec<Problem> {
     let failure = StartFailure::of(host, facts).filter(|_| is_unread);
     let mut problems = Vec::from_iter(failure.iter().map(|it| it.problem(host, facts)));
     // Any other failed start is the cause of the directory problems, or repeats one of them.
