@@ -230,7 +230,7 @@ impl StatusReader {
         };
         let chosen = samples.iter().filter(needs_inspection).filter(|_| self.fallback.is_some());
         let (mut facts, mut timed_out) = (BTreeMap::new(), Vec::new());
-        for (name, outcome) in join_all(chosen.map(|sample| inspect(sample))).await {
+        for (name, outcome) in join_all(chosen.map(inspect)).await {
             match outcome {
                 Ok(found) => facts.extend(found.map(|found| (name, found))),
                 Err(_) => timed_out.push(name),

@@ -17,7 +17,7 @@ use redis_client::Target;
 use test_support::wait::blocking::eventually;
 use test_support::wait::until;
 use workload::check::{Limits, Verdict};
-use workload::load::{Finished, Load, Spec as LoadSpec};
+use workload::load::{Finished, Load};
 
 /// A cluster on lab hosts. The tests edit its inventory as an operator would.
 struct Cluster {

@@ -10,9 +10,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
-
-use crate::lab_harness::{CommandOutput, HEALTHY, Releases, Site, read_until};
+use crate::lab_harness::{CommandOutput, HEALTHY, Releases, Site};
 use e2e::binaries::paxosctl_binary;
 use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 use test_support::wait::blocking::eventually;
