@@ -33,6 +33,7 @@ pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};
 pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
 pub use read::read_file;
+pub use read::read_queues;
 pub use store_versions::{Marker, StoreVersions};
 pub use tls::ClientTls;
 

@@ -36,6 +36,9 @@ pub struct NodeConfig {
     pub name: String,
     /// Directory for the journal, snapshots, identity and admin socket.
     pub data_dir: PathBuf,
+    /// Patterns for the names of the keys that are exported as queues.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<String>,
     pub listen: Listen,
     pub behaviour: Behaviour,
     pub trace: Trace,
@@ -60,6 +63,7 @@ impl NodeConfig {
             id,
             name: format!("n{id}"),
             data_dir,
+            queues: Vec::new(),
             listen,
             security: Security::default(),
             tls: None,
@@ -240,6 +244,7 @@ pub(crate) mod tests {
             id: 1,
             name: "n1".to_owned(),
             data_dir: "/var/lib/paxos".into(),
+            queues: vec!["queue:*".to_owned()],
             listen: Listen {
                 client: "10.0.0.11:6379".parse().unwrap(),
                 peer: "10.0.0.11:7380".parse().unwrap(),

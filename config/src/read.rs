@@ -85,6 +85,17 @@ fn parse<T>(
     findings.into_result(value, origin, text).map(|(value, _)| value)
 }
 
+/// Reads the patterns of `queues`. Their number is limited, because each key is compared with all.
+pub fn read_queues(table: &Section<'_>) -> Vec<String> {
+    const PATTERNS_MAX: usize = 32;
+    let count = std::cell::Cell::new(0);
+    let parse = |text: &str| match count.replace(count.get() + 1) {
+        PATTERNS_MAX => Err(format!("at most {PATTERNS_MAX} patterns are allowed; use `*`")),
+        _ => validate::text(text),
+    };
+    table.list("queues", parse).unwrap_or_default()
+}
+
 fn node(root: &Section<'_>) -> Option<NodeConfig> {
     root.require(&["schema", "cluster", "cluster_uuid", "id", "name", "data_dir", "listen"]);
     Some(NodeConfig {
@@ -94,6 +105,7 @@ fn node(root: &Section<'_>) -> Option<NodeConfig> {
         id: root.integer("id", 1..=u32::MAX.into()).unwrap_or_default(),
         name: root.parsed("name", validate::word).unwrap_or_default(),
         data_dir: root.parsed("data_dir", validate::absolute_path).unwrap_or_default(),
+        queues: read_queues(root),
         security: root.table("security", Security::read).unwrap_or_default(),
         tls: root.table("tls", ClientTls::read),
         behaviour: root.table("behaviour", Behaviour::read).unwrap_or_default(),

@@ -226,6 +226,8 @@ pub struct Guard {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Monitoring {
     pub scrape_interval: Duration,
+    /// Patterns for the names of the keys that the nodes export as queues.
+    pub queues: Vec<String>,
     pub alerts: Alerts,
 }
 

@@ -126,6 +126,7 @@ fn default_inventory(directory: &Path) -> Inventory {
         passwords_file: None,
         monitoring: Monitoring {
             scrape_interval: Duration::from_secs(5),
+            queues: Vec::new(),
             alerts: Alerts::default(),
         },
         backup: None,
@@ -163,6 +164,7 @@ fn read_monitoring<'a>(
     directory: &Path,
 ) -> Option<(Host, &'a Spanned)> {
     set(&mut inventory.monitoring.scrape_interval, table.parsed("scrape_interval", duration));
+    inventory.monitoring.queues = config::read_queues(table);
     let defaults = &inventory.default_monitor;
     let read =
         |table: &Section<'a>| Some((read_monitor(table, defaults, directory)?, table.content));

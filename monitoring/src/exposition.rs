@@ -15,7 +15,7 @@ use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::process_collector::ProcessCollector;
 use prometheus::{
     Counter, CounterVec, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter,
-    IntCounterVec, Opts, Registry, TextEncoder,
+    IntCounterVec, Opts, Registry, TextEncoder, proto,
 };
 
 use crate::metrics::{Kind, Metric, TABLE};
@@ -90,7 +90,14 @@ impl Exposition {
     /// Renders the process metrics, and every metric in the table that has a series, in the
     /// Prometheus text format.
     pub fn text(&self) -> String {
-        let text = TextEncoder::new().encode_to_string(&self.registry.gather());
+        let mut families = self.registry.gather();
+        // The collector rounds to whole seconds, which makes a rate jump up and down.
+        if let Some(cpu) = families.iter_mut().find(|it| it.name() == "process_cpu_seconds_total") {
+            let (usage, mut counter) = (ProcessUsage::read(), proto::Counter::default());
+            counter.set_value(usage.user_seconds + usage.system_seconds);
+            cpu.mut_metric()[0].set_counter(counter);
+        }
+        let text = TextEncoder::new().encode_to_string(&families);
         text.expect("every family has a name and a series")
     }
 
@@ -130,6 +137,12 @@ impl Exposition {
     pub fn histogram_with(&self, metric: &Metric, label_values: &[&str]) -> Histogram {
         let Family::Histogram(histograms) = self.family(metric) else { wrong_kind(metric) };
         histograms.with_label_values(label_values)
+    }
+
+    /// Removes a series of a gauge, if it exists.
+    pub fn remove_gauge(&self, metric: &Metric, label_values: &[&str]) {
+        let Family::Gauge(gauges) = self.family(metric) else { wrong_kind(metric) };
+        let _ = gauges.remove_label_values(label_values);
     }
 
     /// Removes every series from each gauge that has this label.

@@ -75,6 +75,11 @@ impl Recorder {
         self.points.iter().copied().collect()
     }
 
+    /// Adds the result of a [`merge`], for the time before this node started.
+    pub fn adopt(&mut self, merged: Vec<Point>) {
+        self.points = merge(&[self.points(), merged]).into();
+    }
+
     /// Adds an empty point for each [`STEP_MS`] interval that has started since the last call, and
     /// merges `status` into the newest point.
     pub fn observe(&mut self, status: &NodeStatus) {

@@ -29,7 +29,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use api::status::{Ballot, NodeStatus, SCHEMA_VERSION, StandaloneGateway};
+use api::status::{Ballot, NodeStatus, SCHEMA_VERSION, StandaloneGateway, Traffic};
 use serde::{Deserialize, Serialize};
 
 use crate::sample::{Failure, Sample, ServiceSample, Via};
@@ -129,6 +129,9 @@ pub struct ClusterStatus {
     /// How far back the longest history of any member reaches.
     #[serde(default)]
     pub history_ms: Option<u64>,
+    /// The sum over the nodes that were read. `None` if none of them reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_minute: Option<Traffic>,
     pub rows: Vec<Row>,
     #[serde(rename = "companions", skip_serializing_if = "Services::is_empty", skip_deserializing)]
     pub services: Services,
@@ -282,6 +285,7 @@ pub fn evaluate(observations: &Observations, expectations: &Expectations) -> Clu
         insecure: insecure.into_iter().cloned().collect(),
         backup: Backups::from_statuses(&view.statuses),
         history_ms: view.members().filter_map(NodeStatus::history_ms).max(),
+        last_minute: view.members().filter_map(|status| status.last_minute).reduce(Traffic::plus),
         rows,
         standalone_gateways,
         services,

@@ -15,6 +15,7 @@ pub mod exposition;
 pub mod graphs;
 pub mod health;
 pub mod http;
+pub mod last_minute;
 pub mod logging;
 pub mod metrics;
 pub mod monitor;

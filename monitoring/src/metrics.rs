@@ -359,6 +359,25 @@ table! {
     EXPIRED_KEYS = counter("paxos_expired_keys_total",
         "Keys that have expired. Every node expires all keys, so do not sum across nodes.");
 
+    // Users and queues. A debug bundle leaves out the series with these labels.
+    USER_COMMANDS = counter("paxos_user_commands_total",
+        "Replies to this node's own clients, by user. A script counts as one command. Can be \
+         summed across nodes.").by(&["user"]);
+    USER_ERRORS = counter("paxos_user_errors_total",
+        "Those of the replies that were errors. Can be summed across nodes.").by(&["user"]);
+    USER_DURATION = metric("paxos_user_duration_seconds_total", Kind::CounterF64,
+        "Execution time of the user's commands, without the wait for a quorum. Can be summed \
+         across nodes.").by(&["user"]);
+    QUEUE_LENGTH = gauge("paxos_queue_length",
+        "Elements in a list, sorted set or stream that matches `queues`. Every node has all keys, \
+         so do not sum across nodes.").by(&["db", "queue"]);
+    QUEUE_BLOCKED = gauge("paxos_queue_blocked_consumers",
+        "This node's clients that are blocked on the queue. Can be summed across nodes.")
+        .by(&["db", "queue"]);
+    QUEUE_UNCONSUMED = gauge("paxos_queue_unconsumed_seconds",
+        "For how long the node has seen a backlog of which nothing was taken. A stream's backlog is \
+         what its slowest consumer group has not read.").by(&["db", "queue"]);
+
     // Scheduled backups
     BACKUP_INTERVAL = gauge("paxos_backup_interval_seconds",
         "Scheduled interval between backups. 0 if this host has no scheduled backups.");

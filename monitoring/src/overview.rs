@@ -68,6 +68,8 @@ pub struct Service {
 pub struct Node {
     pub name: String,
     pub host: String,
+    /// The address of the node's own status page, as host:port.
+    pub http: String,
     pub state: State,
     /// The role of a running node, otherwise its state.
     pub state_text: &'static str,
@@ -120,7 +122,7 @@ struct Measure {
     factor: u64,
 }
 
-const MEASURES: [Measure; 6] = [
+const MEASURES: [Measure; 7] = [
     Measure {
         name: "slots behind",
         value: |row, _| row.lag_slots,
@@ -143,7 +145,17 @@ const MEASURES: [Measure; 6] = [
         factor: 4,
     },
     Measure {
-        name: "memory",
+        name: "data limit",
+        value: |_, status| {
+            let limit = status.store_limit_bytes;
+            used_percent(limit.saturating_sub(status.store_bytes), limit)
+        },
+        text: |percent| format!("{percent}%"),
+        min_value: 50,
+        factor: 2,
+    },
+    Measure {
+        name: "host memory",
         value: |_, status| used_percent(status.memory_free_bytes, status.memory_total_bytes),
         text: |percent| format!("{percent}%"),
         min_value: 50,
@@ -178,32 +190,43 @@ pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u
         has_receivers: false,
         voters: configuration.voters().map(|voter| voter.id).collect(),
     };
-    let cluster_status = health::evaluate(observations, &expectations);
-    let mut problems = Vec::from_iter(cluster_status.problems.iter().map(Problem::from));
+    let mut cluster_status = health::evaluate(observations, &expectations);
+    // The other nodes may be serving without this one, but its own clients get nothing.
+    let is_leaderless = seen_from.is_some_and(|status| status.leader.is_none());
+    if is_leaderless && cluster_status.verdict == Health::Unknown {
+        cluster_status.verdict = Health::Unavailable;
+    }
+    let problems = Vec::from_iter(cluster_status.problems.iter().map(Problem::from));
     let mut meaning = format!("{}.", cluster_status.explanation());
-    if let Some(cause) = seen_from.and_then(|status| status.isolation.clone()) {
-        meaning = "This node is isolated: it cannot reach any other node.".to_owned();
-        // If the other nodes are known to be down, the isolation is only a consequence.
-        let mut others = cluster_status.rows.iter().filter(|row| row.id != own_id);
-        if !others.all(|row| row.state == State::Down) {
-            problems.insert(0, Problem { cause, advice: None, is_warning: false });
-        }
+    let is_silent = |row: &&Row| matches!(row.state, State::NoResponse | State::Unreachable);
+    let silent = cluster_status.rows.iter().filter(is_silent);
+    let silent = Vec::from_iter(silent.map(|row| format!("{} ({})", row.node, row.host)));
+    if cluster_status.verdict == Health::Unavailable && !silent.is_empty() {
+        meaning += &format!(" Check {}, and this node's network.", silent.join(", "));
+    } else if is_leaderless && seen_from.is_some_and(|status| status.isolation.is_some()) {
+        meaning += " This node is isolated: it is connected to no other node.";
     }
     let blind_spot =
         cluster_status.services.blind_spot().filter(|_| cluster_status.verdict == Health::Healthy);
     if blind_spot.is_some() {
         meaning += " This node cannot check everything, but `paxosctl status` can.";
     }
-    let events = timeline::merge(&statuses, own_id).into_iter().map(TimelineEvent::from).collect();
+    let points = graphs::merge(histories);
+    let events = timeline::merge(&statuses, &points).into_iter().map(TimelineEvent::from).collect();
+    let mut facts = cluster_status.facts();
+    if let Some(load) = cluster_status.load() {
+        let is_flawless = cluster_status.failures().is_none();
+        facts.push(if is_flawless { format!("{load}, no failures") } else { load });
+    }
     Overview {
         seen_from: configuration.name_of(own_id),
         meaning,
         blind_spot,
-        facts: cluster_status.facts(),
+        facts,
         services: cluster_status.services.samples.iter().map(Service::from).collect(),
         alerts: cluster_status.services.alerts().map(|alerts| alerts.critical.clone()),
         nodes: nodes(samples, &cluster_status.rows),
-        graphs: build_graphs(&cluster_status, &graphs::merge(histories)),
+        graphs: build_graphs(&cluster_status, &points),
         graph_step_ms: graphs::STEP_MS,
         events,
         cluster: cluster_status.cluster,
@@ -280,6 +303,7 @@ fn nodes(samples: &[Sample], rows: &[Row]) -> Vec<Node> {
     let node = |(index, row): (usize, &Row)| Node {
         name: row.node.clone(),
         host: row.host.clone(),
+        http: samples[index].target.http.clone(),
         state: row.state,
         state_text: row.role_text().unwrap_or(row.state_text()),
         reason: row.reason.clone(),
@@ -344,6 +368,10 @@ mod tests {
         assert_eq!(marked("fsync", &ms([80, 90, 85])), [] as [usize; 0], "all disks are slow");
         assert_eq!(marked("round trip", &[None, Some(300), Some(80_000)]), [2]);
         assert_eq!(marked("restarts", &[Some(0), Some(0), Some(9)]), [2]);
-        assert_eq!(marked("memory", &[Some(91), None, None]), [] as [usize; 0], "no other node");
+        assert_eq!(
+            marked("host memory", &[Some(91), None, None]),
+            [] as [usize; 0],
+            "no other node"
+        );
     }
 }

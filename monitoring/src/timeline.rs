@@ -1,20 +1,25 @@
 //! The events of the last hour. Each node compares its latest status with the previous one and
-//! records what changed ([`History`]). [`merge`] combines the events of all nodes.
+//! records what changed ([`History`]). [`merge`] combines the events of all nodes. A node that starts
+//! adopts that result, so the hour is lost only if all nodes are down at once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::status::{Event, EventKind, NodeStatus, leader};
 
+use crate::graphs::{Point, STEP_MS};
+
 const WINDOW_MS: u64 = 3_600_000;
 /// Maximum number of events that a node keeps. They are included in its `/status` response.
-const EVENTS_MAX: usize = 100;
+const EVENTS_MAX: usize = 200;
+/// Nodes notice a lost connection at most this far apart.
+const SAME_FAULT_MS: u64 = 5_000;
+/// Two reports of one start differ by at most the time that it takes to read the nodes.
+const SAME_START_MS: u64 = 2_000;
 
 /// The events that a node has observed since startup, going back at most [`WINDOW_MS`].
 #[derive(Debug, Default)]
 pub struct History {
     previous: Option<NodeStatus>,
-    /// Ids of the peers that have disconnected and not yet reconnected.
-    disconnected: BTreeSet<u32>,
     events: VecDeque<Event>,
     /// The most recent leader change that was dropped from `events`. It shows who was the leader
     /// before the oldest retained event.
@@ -24,6 +29,18 @@ pub struct History {
 impl History {
     pub fn events(&self) -> Vec<Event> {
         self.earlier_leader.iter().chain(&self.events).cloned().collect()
+    }
+
+    /// Replaces the events with a result of [`merge`], and keeps those that are newer than
+    /// `status`, which is this node's part in that result.
+    pub fn adopt(&mut self, merged: Vec<PastEvent>, status: &NodeStatus) {
+        self.events.retain(|event| !status.events.contains(event));
+        self.earlier_leader = None;
+        for PastEvent { ago_ms, event } in merged {
+            self.events
+                .push_front(Event { time_ms: status.time_ms.saturating_sub(ago_ms), ..event });
+        }
+        self.forget_old_events(status.time_ms);
     }
 
     /// Compares this status with the previous one, and records the differences.
@@ -40,9 +57,9 @@ impl History {
         }
         for peer in &status.peers {
             let was_connected = previous.peers.iter().any(|p| p.id == peer.id && p.connected);
-            if was_connected && !peer.connected && self.disconnected.insert(peer.id) {
+            if was_connected && !peer.connected {
                 self.record(status.time_ms, EventKind::Disconnected, &peer.name, "");
-            } else if peer.connected && self.disconnected.remove(&peer.id) {
+            } else if peer.connected && !was_connected {
                 self.record(status.time_ms, EventKind::Reconnected, &peer.name, "");
             }
         }
@@ -97,45 +114,88 @@ pub struct PastEvent {
     pub event: Event,
 }
 
-/// Combines all readable nodes' events into one timeline, newest first. `own_id` is the calling
-/// node's id.
-pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
-    // Every node records connection events from its own point of view. Show only the leader's,
-    // because a node counts toward the quorum only while it is connected to the leader.
-    let observer = leader(statuses.iter().copied()).map_or(own_id, |leader| leader.id);
-    let mut election_by_ballot: BTreeMap<String, PastEvent> = BTreeMap::new();
-    let mut merged = Vec::new();
+/// Combines all readable nodes' events into one timeline, newest first. `points` are the merged
+/// graphs, which show when any node had a leader.
+pub fn merge(statuses: &[&NodeStatus], points: &[Point]) -> Vec<PastEvent> {
+    let mut reports: Vec<(&str, PastEvent)> = Vec::new();
     for status in statuses {
-        if status.starts > 0 && status.uptime_ms <= WINDOW_MS {
-            let (time_ms, node) =
-                (status.time_ms.saturating_sub(status.uptime_ms), status.name.clone());
-            let event = Event { time_ms, kind: EventKind::Started, node, detail: String::new() };
-            merged.push(PastEvent { ago_ms: status.uptime_ms, event });
-        }
-        for event in &status.events {
+        let started = (status.starts > 0 && status.uptime_ms <= WINDOW_MS).then(|| Event {
+            time_ms: status.time_ms.saturating_sub(status.uptime_ms),
+            kind: EventKind::Started,
+            node: status.name.clone(),
+            detail: String::new(),
+        });
+        for event in started.into_iter().chain(status.events.iter().cloned()) {
             let ago_ms = status.time_ms.saturating_sub(event.time_ms);
-            let past = PastEvent { ago_ms, event: event.clone() };
-            match event.kind {
-                // Several nodes report the same election. Keep the earliest report, whose time is
-                // closest to the actual election.
-                EventKind::Leads => {
-                    let earliest = election_by_ballot
-                        .entry(event.detail.clone())
-                        .or_insert_with(|| past.clone());
-                    if earliest.ago_ms < ago_ms {
-                        *earliest = past;
-                    }
-                }
-                EventKind::NoLeader | EventKind::Disconnected | EventKind::Reconnected
-                    if status.id != observer => {}
-                EventKind::Other => {}
-                _ => merged.push(past),
-            }
+            reports.push((&status.name, PastEvent { ago_ms, event }));
         }
     }
-    merged.extend(election_by_ballot.into_values());
-    merged.sort_by_key(|past| past.ago_ms);
+    // Several nodes report the same event. The earliest report is closest to the truth.
+    reports.sort_by_key(|(_, past)| std::cmp::Reverse(past.ago_ms));
+    let mut ballots = BTreeSet::new();
+    reports.retain(|(_, it)| {
+        it.event.kind != EventKind::Leads || ballots.insert(it.event.detail.clone())
+    });
+
+    let has_leader = leader(statuses.iter().copied()).is_some();
+    let (mut disconnected, mut without_writes) = (BTreeSet::new(), BTreeSet::new());
+    let (mut started_ago_ms, mut is_in_outage) = (BTreeMap::new(), false);
+    let mut merged = Vec::new();
+    for (reporter, past @ PastEvent { ago_ms, event }) in &reports {
+        let node = event.node.as_str();
+        let is_new = match event.kind {
+            EventKind::Leads => {
+                is_in_outage = false;
+                true
+            }
+            EventKind::NoLeader => {
+                was_outage(*ago_ms, &reports, points, has_leader)
+                    && !std::mem::replace(&mut is_in_outage, true)
+            }
+            // A node that is cut off reports all the others, but more nodes report that one.
+            EventKind::Disconnected => {
+                witnesses(node, *ago_ms, &reports) >= witnesses(reporter, *ago_ms, &reports)
+                    && disconnected.insert(node)
+            }
+            EventKind::Reconnected => disconnected.remove(node),
+            EventKind::AcceptsNoWrites => without_writes.insert(node),
+            EventKind::AcceptsWrites => without_writes.remove(node),
+            EventKind::Started => {
+                started_ago_ms.insert(node, *ago_ms).is_none_or(|it| it > ago_ms + SAME_START_MS)
+            }
+            EventKind::Other => false,
+        };
+        merged.extend(is_new.then(|| past.clone()));
+    }
+    merged.reverse();
     merged
+}
+
+/// Returns how many nodes lost their connection to `node` at about that time.
+fn witnesses(node: &str, ago_ms: u64, reports: &[(&str, PastEvent)]) -> usize {
+    let is_loss =
+        |it: &PastEvent| it.event.kind == EventKind::Disconnected && it.event.node == node;
+    let is_near = |it: &PastEvent| it.ago_ms.abs_diff(ago_ms) <= SAME_FAULT_MS;
+    reports.iter().filter(|(reporter, it)| *reporter != node && is_loss(it) && is_near(it)).count()
+}
+
+/// Returns whether the whole cluster lost its leader when a node did. That is so if an election
+/// followed soon, or if no node had a leader a little later. The margins cover the fact that the
+/// nodes' points are not aligned.
+fn was_outage(
+    ago_ms: u64,
+    reports: &[(&str, PastEvent)],
+    points: &[Point],
+    has_leader: bool,
+) -> bool {
+    let soon = ago_ms.saturating_sub(5 * STEP_MS)..=ago_ms;
+    let is_election =
+        |it: &PastEvent| it.event.kind == EventKind::Leads && soon.contains(&it.ago_ms);
+    reports.iter().any(|(_, past)| is_election(past))
+        || match (ago_ms / STEP_MS).checked_sub(3) {
+            Some(index) => points.get(index as usize).is_none_or(|it| it.chosen_slot.is_none()),
+            None => !has_leader,
+        }
 }
 
 #[cfg(test)]
@@ -194,12 +254,12 @@ mod tests {
     }
 
     #[test]
-    fn killed_leader_is_reported_once_by_the_new_leader() {
+    fn killed_leader_is_reported_once() {
         let n2 =
             seen_by([at(0, 2, 1, 1), without(at(50, 2, 2, 2), 1), without(at(60, 2, 2, 2), 1)]);
         let n3 =
             seen_by([at(20, 3, 1, 1), without(at(50, 3, 2, 2), 1), without(at(60, 3, 2, 2), 1)]);
-        let merged = merge(&[&n3, &n2], 3);
+        let merged = merge(&[&n3, &n2], &[]);
         use EventKind::{Disconnected, Leads};
         assert_eq!(
             summarize(&merged),
@@ -212,7 +272,7 @@ mod tests {
         let leaderless = |second, id| NodeStatus { leader: None, ..at(second, id, 1, 1) };
         let [n2, n3] =
             [2, 3].map(|id| seen_by([at(0, id, 1, 1), leaderless(20, id), at(30, id, 2, 2)]));
-        let merged = merge(&[&n2, &n3], 3);
+        let merged = merge(&[&n2, &n3], &[]);
         use EventKind::{Leads, NoLeader};
         assert_eq!(summarize(&merged), [(0, Leads, "n2"), (10, NoLeader, "n2"), (30, Leads, "n1")]);
     }
@@ -220,18 +280,99 @@ mod tests {
     #[test]
     fn isolated_node_reports_its_own_connections() {
         let n3 = seen_by([at(0, 3, 1, 1), without(without(at(5, 3, 1, 1), 1), 2), at(9, 3, 1, 1)]);
-        let merged = merge(&[&n3], 3);
+        let merged = merge(&[&n3], &[]);
         use EventKind::{Disconnected, Leads, Reconnected};
         assert_eq!(
             summarize(&merged),
             [
-                (0, Reconnected, "n1"),
                 (0, Reconnected, "n2"),
-                (4, Disconnected, "n1"),
+                (0, Reconnected, "n1"),
                 (4, Disconnected, "n2"),
+                (4, Disconnected, "n1"),
                 (9, Leads, "n1")
             ]
         );
+    }
+
+    fn leaderless(status: NodeStatus) -> NodeStatus {
+        let peers =
+            status.peers.iter().map(|peer| Peer { connected: false, ..peer.clone() }).collect();
+        NodeStatus { role: Role::Follower, leader: None, peers, ..status }
+    }
+
+    /// Returns the points up to `now`, with a gap during the seconds of `outage`.
+    fn points(now: u64, outage: std::ops::Range<u64>) -> Vec<Point> {
+        let point = |second| Point {
+            chosen_slot: (!outage.contains(&second)).then_some(1),
+            ..Point::default()
+        };
+        (0..=now).rev().step_by(5).map(point).collect()
+    }
+
+    /// Returns the status of a node that has started and then adopted the events of `peers`.
+    fn restarted(status: NodeStatus, peers: &[&NodeStatus], points: &[Point]) -> NodeStatus {
+        let mut history = History::default();
+        history.observe(status.clone());
+        let own = NodeStatus { events: history.events(), starts: 2, ..status };
+        history.adopt(merge(&[peers, &[&own]].concat(), points), &own);
+        NodeStatus { events: history.events(), ..own }
+    }
+
+    #[test]
+    fn outage_stays_visible_whichever_node_leads_after_it_and_through_a_rolling_restart() {
+        use EventKind::{Disconnected, Leads, NoLeader};
+        for (end, leader) in [(103, 1), (103, 3), (300, 1), (300, 2)] {
+            let (points, now) = (points(400, 100..end), |id| at(400, id, leader, 2));
+            let survivor =
+                [at(0, 3, 1, 1), leaderless(at(100, 3, 1, 1)), at(end, 3, leader, 2), now(3)];
+            let mut nodes = [seen_by([now(1)]), seen_by([now(2)]), seen_by(survivor)];
+            let check = |nodes: &[NodeStatus; 3]| {
+                let merged = merge(&nodes.each_ref(), &points);
+                let mut shown = summarize(&merged);
+                shown.retain(|(_, kind, _)| [Leads, NoLeader, Disconnected].contains(kind));
+                let name = format!("n{leader}");
+                let elected = (400 - end, Leads, &*name);
+                let lost =
+                    [(300, Disconnected, "n2"), (300, Disconnected, "n1"), (300, NoLeader, "n3")];
+                assert_eq!(shown, [&[elected], &lost[..], &[(400, Leads, "n1")]].concat());
+            };
+            check(&nodes);
+            for index in [0, 1, 2, 0] {
+                let peers = [1, 2].map(|offset| &nodes[(index + offset) % 3]);
+                nodes[index] = restarted(now(index as u32 + 1), &peers, &points);
+                check(&nodes);
+            }
+        }
+    }
+
+    #[test]
+    fn node_that_was_cut_off_causes_no_outage() {
+        use EventKind::{Disconnected, Leads, Reconnected};
+        for (end, now) in [(102, 103), (102, 400), (300, 400)] {
+            let connected = |id| {
+                [
+                    at(0, id, 1, 1),
+                    without(at(101, id, 1, 1), 3),
+                    at(end, id, 1, 1),
+                    at(now, id, 1, 1),
+                ]
+            };
+            let [n1, n2] = [1, 2].map(|id| seen_by(connected(id)));
+            let n3 = seen_by([
+                at(0, 3, 1, 1),
+                leaderless(at(100, 3, 1, 1)),
+                at(end, 3, 1, 1),
+                at(now, 3, 1, 1),
+            ]);
+            assert_eq!(
+                summarize(&merge(&[&n1, &n2, &n3], &points(now, 0..0))),
+                [
+                    (now - end, Reconnected, "n3"),
+                    (now - 101, Disconnected, "n3"),
+                    (now, Leads, "n1")
+                ]
+            );
+        }
     }
 
     #[test]
@@ -241,7 +382,7 @@ mod tests {
         assert!(n3.events.len() <= EVENTS_MAX + 1, "{}", n3.events.len());
         let later = [at(9_000, 3, 2, 2), at(10_000, 3, 2, 2)];
         let n3 = seen_by((0..=1_000).map(full).chain(later));
-        let merged = merge(&[&n3], 3);
+        let merged = merge(&[&n3], &[]);
         use EventKind::Leads;
         assert_eq!(summarize(&merged), [(1_000, Leads, "n2"), (10_000, Leads, "n1")]);
     }

@@ -497,6 +497,38 @@ fn isolated_member_gets_a_next_step() {
 }
 
 #[test]
+fn full_store_is_one_problem_and_each_node_on_the_page_shows_it() {
+    let mut samples = cluster(3);
+    for id in 1..=3 {
+        let status = status(&mut samples, id);
+        (status.store_bytes, status.store_limit_bytes) = (1 << 30, 1 << 30);
+    }
+    let page = monitoring::overview::overview(&samples.into(), &[], 1);
+    let causes = Vec::from_iter(page.problems.iter().map(|it| &it.cause));
+    assert!(matches!(causes[..], [it] if it.contains("n1, n2, n3 have no memory")), "{causes:?}");
+    for node in page.nodes {
+        assert!(node.stats.iter().any(|it| (it.name, &*it.text) == ("data limit", "100%")));
+    }
+}
+
+#[test]
+fn failures_at_nodes_and_at_gateways_are_reported() {
+    let mut samples = cluster(3);
+    let traffic = api::status::Traffic { commands: 10, failed: 2, p99_us: 4_000 };
+    (1..=2).for_each(|id| status(&mut samples, id).last_minute = Some(traffic));
+    let gateway = monitoring::sample::ServiceSample {
+        name: "g1".to_owned(),
+        role: api::service::Role::Gateway,
+        host: String::new(),
+        outcome: Ok(api::service::Status { recently_closed_count: 340, ..Default::default() }),
+    };
+    let observed = monitoring::health::Observations { services: vec![gateway], ..samples.into() };
+    let facts = monitoring::overview::overview(&observed, &[], 1).facts.join("\n");
+    assert!(facts.contains("4 commands failed and 340 connections closed by gateways"), "{facts}");
+    assert!(facts.ends_with("20 commands in the last minute, p99 under 4.0 ms"), "{facts}");
+}
+
+#[test]
 fn upgrade_is_unfinished_until_no_node_needs_the_previous_version() {
     let hints = |in_effect, on_disk_of_n3| {
         let mut samples = cluster(3);

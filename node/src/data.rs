@@ -88,7 +88,7 @@ use self::users::LocalUsers;
 use self::write_logging::WriteLogging;
 use crate::exchange::{ConsensusStatus, Event, Lease, Report, ToConsensus, ToData, UsersReply};
 use crate::os::{crash, memory};
-use store::commands::TrackingStats;
+use store::commands::{QueueWatch, TrackingStats};
 use store::resp::{Reply, ReplyWriter};
 use store::{Store, Users, UsersError, UsersRequest};
 
@@ -301,6 +301,12 @@ impl Data {
 
     pub fn blocked_count(&self) -> usize {
         self.blocking.blocked_count()
+    }
+
+    pub fn update_queues(&self, queues: &mut QueueWatch, now: Now) {
+        if !self.has_dropped_store {
+            queues.update(&self.store, self.blocking.summary(), now.mono_us / 1_000);
+        }
     }
 
     /// Completes the client's blocked command, such as a `BLPOP`, with `reply`.

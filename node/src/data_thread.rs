@@ -40,6 +40,7 @@ use crate::os::{clock, memory, threads};
 use crate::status::http::latest_status::LatestStatus;
 use crate::status::metrics::raise;
 use store::activity::Activity;
+use store::commands::QueueWatch;
 
 /// Minimum interval between updates of the metrics that need not be updated in every iteration.
 const PUBLISH_US: u64 = 100_000;
@@ -50,6 +51,7 @@ pub struct Setup {
     pub behaviour: Behaviour,
     /// Whether clients have full permissions without authenticating.
     pub is_open: bool,
+    pub queues: QueueWatch,
     pub tls: Option<ClientTls>,
     pub latest_status: Arc<LatestStatus>,
     pub mailboxes: Arc<Mailboxes>,
@@ -66,6 +68,7 @@ pub struct DataThread {
     /// The subscribers and monitors whose output waits for its turn, oldest first.
     unflushed: VecDeque<ClientId>,
     copy_guard: memory::CopyGuard,
+    queues: QueueWatch,
     latest_status: Arc<LatestStatus>,
     /// When the metrics are next updated. `None` if nothing has happened since the last update.
     publish_us: Option<u64>,
@@ -110,7 +113,7 @@ pub fn start(
 
 impl Handle {
     pub fn new(setup: Setup) -> Rc<Handle> {
-        let Setup { mut data, behaviour, is_open, tls, latest_status, mailboxes } = setup;
+        let Setup { mut data, behaviour, is_open, queues, tls, latest_status, mailboxes } = setup;
         data.clients.statistics.metrics = Some(Arc::clone(&latest_status.metrics));
         data.clients.statistics.request_counts = Some(latest_status.metrics.request_counts());
         data.clients.statistics.activity = Activity::new(clock::mono_us);
@@ -124,6 +127,7 @@ impl Handle {
             connections: Connections::default(),
             unflushed: VecDeque::new(),
             copy_guard: memory::CopyGuard::of_this_process(),
+            queues,
             latest_status,
             publish_us: None,
             stopping_since_us: None,
@@ -282,6 +286,12 @@ impl DataThread {
         raise(&closed("memory"), memory.subscriber_evictions());
         self.latest_status.metrics.set_activity(&self.data.clients.statistics.activity);
         self.latest_status.metrics.set_databases(&self.data.store.database_stats());
+        let usage = std::mem::take(&mut self.data.clients.statistics.usage_by_user);
+        self.latest_status.metrics.add_usage(self.data.users(), usage);
+        if self.queues.is_enabled() {
+            self.data.update_queues(&mut self.queues, clock::now());
+            self.latest_status.metrics.set_queues(&self.queues);
+        }
     }
 }
 

@@ -363,6 +363,7 @@ fn data_setup(mut data: Data, setup: &Setup) -> data_thread::Setup {
         data,
         behaviour: config.behaviour.clone(),
         is_open: is_open(config),
+        queues: store::commands::QueueWatch::new(config.queues.clone()),
         tls: setup.tls.clone(),
         latest_status: Arc::clone(&setup.latest_status),
         mailboxes: Arc::clone(&setup.mailboxes),

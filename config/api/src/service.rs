@@ -186,6 +186,8 @@ pub struct Status {
     pub client_count: usize,
     /// Number of connections that this gateway process has accepted. Release 0.4 reports none.
     pub accepted_count: u64,
+    /// Client connections that this gateway process closed or rejected during the last minute.
+    pub recently_closed_count: u64,
     pub shutdown_risk: Option<ShutdownRisk>,
     /// True if a second process of this gateway can bind the same ports while this one is running.
     pub can_share_ports: bool,

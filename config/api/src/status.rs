@@ -244,6 +244,34 @@ pub struct NodeStatus {
     /// Filled in when `/status` is requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub standalone_gateways: Vec<StandaloneGateway>,
+    /// Filled in when `/status` is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_minute: Option<Traffic>,
+}
+
+/// The reads and writes of a period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traffic {
+    pub commands: u64,
+    /// Commands that failed because of the cluster, not because they were invalid.
+    pub failed: u64,
+    /// An upper bound for the latency of 99% of the commands, or [`Traffic::P99_US_MAX`].
+    pub p99_us: u64,
+}
+
+impl Traffic {
+    /// Stands for a latency that is too long to be measured.
+    pub const P99_US_MAX: u64 = 60_000_000;
+
+    #[must_use]
+    pub fn plus(self, other: Traffic) -> Traffic {
+        Traffic {
+            commands: self.commands.saturating_add(other.commands),
+            failed: self.failed.saturating_add(other.failed),
+            p99_us: self.p99_us.max(other.p99_us),
+        }
+    }
 }
 
 /// The gateways on one machine that send heartbeats to a node, but are not in the inventory.

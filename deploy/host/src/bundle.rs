@@ -46,6 +46,8 @@ pub enum Format {
     /// Counters, versions, addresses, and the names of files and processes. Included unchanged, so
     /// a source must print no command line, environment, mount option or file content.
     Facts,
+    /// Facts, except for the series that name a Redis user or a key.
+    Metrics,
     /// The JSON status of a node, or a part of it.
     Status,
     /// The TOML settings or member list that `paxosctl` generated.
@@ -64,7 +66,7 @@ pub enum Format {
 /// The files in a debug bundle, each with the sources that are concatenated to produce it.
 pub const ITEMS: [(&str, Format, &[Source]); 23] = [
     ("status.json", Format::Status, &[Node("get /status")]),
-    ("metrics.txt", Facts, &[Node("get /metrics")]),
+    ("metrics.txt", Format::Metrics, &[Node("get /metrics")]),
     ("ready.txt", Format::Messages, &[Node("get /readyz"), Node("get /healthz")]),
     ("members.json", Format::Status, &[Source::Admin(&Request::ListMembers)]),
     ("trace.log", Format::Log, &[Logs]),

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use api::custom_files::{CustomFiles, Manifest};
 use hosts::{CustomFileKind, Monitor};
 use monitoring::monitor::custom::is_reserved;
-use monitoring::monitor::grafana::{DETAILS_UID, OVERVIEW_UID, SLOW_DATA_SOURCE_UID};
+use monitoring::monitor::grafana::{
+    DATA_SOURCE_UID, DETAILS_UID, OVERVIEW_UID, SLOW_DATA_SOURCE_UID,
+};
 use serde_json::{Value, json};
 
 use self::yaml::Node;
@@ -161,8 +163,37 @@ impl Merger {
         {
             return Err(format!("another dashboard has the uid {uid}"));
         }
-        self.files.dashboards.push(resolve_placeholders(text, &dashboard));
+        let mut dashboard = serde_json::from_str(&resolve_placeholders(text, &dashboard))
+            .map_err(|error| format!("it has a placeholder outside a string: {error}"))?;
+        use_our_data_sources(&mut dashboard)?;
+        self.files.dashboards.push(dashboard.to_string());
         Ok(())
+    }
+}
+
+/// Replaces each reference to a Prometheus of another Grafana. Fails for any other kind of data
+/// source, because its panels would stay empty.
+fn use_our_data_sources(value: &mut Value) -> Result<(), String> {
+    if let Some(source) = value.get_mut("datasource")
+        && let Some(name) = source["uid"].as_str().or(source.as_str())
+    {
+        let ours = [DATA_SOURCE_UID, SLOW_DATA_SOURCE_UID, "Prometheus", "Prometheus (1m)"];
+        let is_built_in = ["", "default", "grafana", "__expr__", "-100"].contains(&name)
+            || name.starts_with("-- ");
+        match source["type"].as_str().unwrap_or("prometheus") {
+            _ if is_built_in || ours.contains(&name) || name.starts_with(['$', '[']) => {}
+            "prometheus" => *source = json!({ "type": "prometheus", "uid": SLOW_DATA_SOURCE_UID }),
+            kind => {
+                return Err(format!(
+                    "it needs a {kind} data source, but the monitor has only Prometheus"
+                ));
+            }
+        }
+    }
+    match value {
+        Value::Array(items) => items.iter_mut().try_for_each(use_our_data_sources),
+        Value::Object(fields) => fields.values_mut().try_for_each(use_our_data_sources),
+        _ => Ok(()),
     }
 }
 
@@ -245,6 +276,30 @@ mod tests {
         let start =
             r#"{"job_name": a, "metric_relabel_configs": [{"action": keep}, {"action": drop, "#;
         assert!(jobs[0].starts_with(start), "{jobs:?}");
+    }
+
+    #[test]
+    fn data_source_of_another_grafana_is_replaced_or_rejected() {
+        let converted = |source: &Value| {
+            let panels = json!([{ "panels": [{ "targets": [{ "datasource": source }] }] }]);
+            let text = json!({ "title": "a", "panels": panels }).to_string();
+            let dashboard: Value =
+                serde_json::from_str(&convert(&[file(Dashboard, &text)])?.dashboards[0]).unwrap();
+            Ok::<_, Error>(dashboard["panels"][0]["panels"][0]["targets"][0]["datasource"].clone())
+        };
+        for foreign in [json!({ "type": "prometheus", "uid": "P1809F7" }), json!("Thanos")] {
+            assert_eq!(converted(&foreign).unwrap()["uid"], SLOW_DATA_SOURCE_UID);
+        }
+        for kept in [
+            json!({ "type": "prometheus", "uid": "${source}" }),
+            json!({ "type": "prometheus", "uid": DATA_SOURCE_UID }),
+            json!({ "type": "grafana", "uid": "-- Grafana --" }),
+            json!(null),
+        ] {
+            assert_eq!(converted(&kept).unwrap(), kept);
+        }
+        let error = converted(&json!({ "type": "loki", "uid": "x" })).unwrap_err().to_string();
+        assert!(error.contains("needs a loki data source"), "{error}");
     }
 
     #[test]

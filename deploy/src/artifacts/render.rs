@@ -56,6 +56,7 @@ pub fn node_toml(
         id: host.id,
         name: host.name.clone(),
         data_dir: host.data_dir.clone(),
+        queues: inventory.monitoring.queues.clone(),
         listen: Listen::new(
             listen(host.client_port),
             listen(host.peer_port),

@@ -75,6 +75,11 @@ impl<'a> Bundle<'a> {
         match format {
             _ if text.is_empty() => Some(String::new()),
             Format::Facts => Some(text.to_owned()),
+            Format::Metrics => {
+                let is_private =
+                    |line: &str| ["user=\"", "queue=\""].iter().any(|it| line.contains(it));
+                Some(text.split_inclusive('\n').filter(|line| !is_private(line)).collect())
+            }
             Format::Status => document(Syntax::Json, &harmless::STATUS),
             Format::State => document(Syntax::Json, &harmless::STATE),
             Format::Settings => document(Syntax::Toml, &harmless::SETTINGS),

@@ -689,3 +689,18 @@ groups:
           description: "Applications on this machine cannot reach the cluster. `paxosctl status` shows the gateway's state."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewaydown"
+
+  - name: paxos-queues
+    interval: 5s
+    rules:
+      - alert: PaxosQueueNotConsumed
+        # Only nodes with a leader count, because the others do not see what is consumed.
+        #> max by (cluster, db, queue) (paxos_queue_unconsumed_seconds and on (cluster, node) paxos_has_leader == 1) > 600
+        expr: 'max by (cluster, db, queue) (max by (cluster, node, db, queue) ((paxos_queue_unconsumed_seconds{job="paxos"} unless timestamp(paxos_queue_unconsumed_seconds{job="paxos"}) < on (cluster, node) group_left () max by (cluster, node) (timestamp(paxos_queue_unconsumed_seconds{job="paxos"}) or max by (cluster, node) (timestamp(up{job="paxos"})) - 35))) and on (cluster, node) max by (cluster, node) ((paxos_has_leader{job="paxos"} unless timestamp(paxos_has_leader{job="paxos"}) < on (cluster, node) group_left () max by (cluster, node) (timestamp(paxos_has_leader{job="paxos"}) or max by (cluster, node) (timestamp(up{job="paxos"})) - 35))) == 1) > 600'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: nobody consumes the queue {{ $labels.queue }}"
+          description: "The queue has a backlog, and nothing has been taken from it for {{ $value | humanizeDuration }}. No job is lost. Check that its workers are running."
+          command: "paxosctl call CLIENT LIST"
+          runbook_url: "monitoring/RUNBOOK.md#paxosqueuenotconsumed"

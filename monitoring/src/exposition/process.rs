@@ -69,4 +69,13 @@ mod tests {
         assert!(value("process_threads") >= 2.0, "{text}");
         assert!(text.contains("\nprocess_cpu_seconds_total "), "{text}");
     }
+
+    #[test]
+    fn cpu_time_has_fractions_of_a_second() {
+        let exposition = super::super::Exposition::default();
+        let read = || metric_value(&exposition.text(), "process_cpu_seconds_total").unwrap();
+        let first = read();
+        let next = std::iter::repeat_with(read).find(|seconds| *seconds != first).unwrap();
+        assert!(next - first < 0.9, "{first} s, then {next} s");
+    }
 }

@@ -284,31 +284,53 @@ pub(super) fn check_read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> O
     })
 }
 
-/// Reports that the dataset is near or at this node's memory limit (alert PaxosStoreFull).
-/// `rejected_ago_ms` is the time since a write was last rejected because of that limit.
-pub(super) fn check_memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Problem> {
-    let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
-    let percent = used_percent(limit.saturating_sub(bytes), limit)?;
-    // Report rejected writes only while the node is connected to the leader, because its memory
-    // limit has no effect on writes otherwise.
-    let (severity, what) = if status.is_memory_full() && status.leader.is_some() {
-        (
-            Severity::RejectsWrites,
-            format!("writes are rejected: {name} has no memory for more data"),
-        )
-    } else if let Some(ago) = rejected_ago_ms.map(duration) {
-        let what = format!("a write was rejected {ago} ago: {name} had no memory for it");
-        (Severity::RejectsWrites, what)
-    } else if percent >= USED_PERCENT_MAX {
-        (Severity::Warning, format!("{name} will soon run out of memory for data"))
-    } else {
-        return None;
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Shortage {
+    Full,
+    RejectedAgoMs(u64),
+    NearlyFull,
+}
+
+/// Reports the nodes whose memory limit the dataset is closest to (alert PaxosStoreFull). All nodes
+/// hold the same data, so this is one problem. `rejected_ago_ms` returns the time since a write was
+/// last rejected because of a node's limit.
+pub(super) fn check_memory<'a>(
+    members: impl Iterator<Item = &'a NodeStatus>,
+    rejected_ago_ms: impl Fn(&NodeStatus) -> Option<u64>,
+) -> Option<Problem> {
+    let shortage_of = |status: &NodeStatus| {
+        let limit = status.store_limit_bytes;
+        let percent = used_percent(limit.saturating_sub(status.store_bytes), limit)?;
+        // A node's limit has an effect on writes only while it is connected to the leader.
+        (status.is_memory_full() && status.leader.is_some())
+            .then_some(Shortage::Full)
+            .or(rejected_ago_ms(status).map(Shortage::RejectedAgoMs))
+            .or((percent >= USED_PERCENT_MAX).then_some(Shortage::NearlyFull))
     };
-    Some(Problem::new(severity, format!("{what} ({} of data, limit {})", size(bytes), size(limit))).advise(message!(
-            Command::from(Verb::DebugMemory),
-            " shows which keys use the memory. Delete some, or raise `store_bytes_max` and apply \
-             it with `up -n {name}`. If the reported limit is below that setting, the host needs more free memory"
-        )))
+    let mut affected = Vec::from_iter(members.filter_map(|it| Some((shortage_of(it)?, it))));
+    let (worst, lowest) =
+        *affected.iter().min_by_key(|(kind, it)| (*kind, it.store_limit_bytes))?;
+    affected.retain(|(kind, _)| *kind == worst);
+    let names = Vec::from_iter(affected.iter().map(|(_, status)| &*status.name)).join(", ");
+    let (has, up) = match affected.len() {
+        1 => ("has", format!("up -n {names}")),
+        _ => ("have", "up".to_owned()),
+    };
+    let what = match worst {
+        Shortage::Full => format!("writes are rejected: {names} {has} no memory for more data"),
+        Shortage::RejectedAgoMs(ms) => {
+            format!("a write was rejected {} ago: {names} had no memory for it", duration(ms))
+        }
+        Shortage::NearlyFull => format!("{names} will soon run out of memory for data"),
+    };
+    let severity =
+        if worst == Shortage::NearlyFull { Severity::Warning } else { Severity::RejectsWrites };
+    let (bytes, limit) = (size(lowest.store_bytes), size(lowest.store_limit_bytes));
+    Some(Problem::new(severity, format!("{what} ({bytes} of data, limit {limit})")).advise(message!(
+        Command::from(Verb::DebugMemory),
+        " shows which keys use the memory. Delete some, or raise `store_bytes_max` and apply it with \
+         `{up}`. If the reported limit is below that setting, the host needs more free memory"
+    )))
 }
 
 /// Reports a disk whose p99 fsync latency is at least [`SLOW_SYNC_US`].

@@ -1,8 +1,8 @@
 //! The wording of a [`ClusterStatus`], shared by the terminal and the status page.
 
-use api::format::{duration, group_digits, pluralize, size, summarize_names};
+use api::format::{duration, group_digits, millis, pluralize, size, summarize_names};
 use api::silence::Silence;
-use api::status::NodeStatus;
+use api::status::{NodeStatus, Traffic};
 
 use super::services::{self, ServiceState};
 use super::{ClusterStatus, Health, Leader, Row, State};
@@ -102,6 +102,33 @@ impl ClusterStatus {
         ]
     }
 
+    /// Returns the number of commands in the last minute, and their latency.
+    pub fn load(&self) -> Option<String> {
+        let Traffic { commands, p99_us, .. } = self.last_minute?;
+        let count = format!("{} in the last minute", pluralize(commands as usize, "command"));
+        Some(match p99_us {
+            _ if commands == 0 => count,
+            Traffic::P99_US_MAX.. => format!("{count}, p99 above 8 s"),
+            _ => format!("{count}, p99 under {}", millis(p99_us)),
+        })
+    }
+
+    /// Returns what applications felt as errors in the last minute, if anything. A gateway reports
+    /// an error by closing the connection, and no node sees that.
+    pub fn failures(&self) -> Option<String> {
+        let statuses = self.services.samples.iter().filter_map(|it| it.outcome.as_ref().ok());
+        let closed = statuses.fold(0, |sum, it| it.recently_closed_count.saturating_add(sum));
+        let counts = [
+            (self.last_minute.unwrap_or_default().failed, "command", "failed"),
+            (closed, "connection", "closed by gateways"),
+        ];
+        let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
+        let texts =
+            counts.map(|(count, noun, end)| format!("{} {end}", pluralize(count as usize, noun)));
+        let text = Vec::from_iter(texts).join(" and ");
+        (!text.is_empty()).then(|| format!("{text} in the last minute"))
+    }
+
     /// Returns short items about the nodes, the leader, the data, the history, the backups and the alerts.
     pub fn facts(&self) -> Vec<String> {
         let mut facts = Vec::new();
@@ -117,6 +144,7 @@ impl ClusterStatus {
                 limit => format!("data {} of {}", size(self.store_bytes), size(limit)),
             });
         }
+        facts.extend(self.failures());
         facts.extend(self.history_ms.map(|ms| format!("history {}", duration(ms))));
         facts.extend(match &self.backup {
             Some(backups) => Some(backups.summary()),

@@ -86,13 +86,10 @@ impl<'a> View<'a> {
         // rejection to the node with the lowest memory limit.
         let rejected_ago_ms =
             members.clone().filter_map(|status| status.rejected_write_ago_ms).min();
-        for status in members.clone() {
-            let has_lowest_limit = Some(status.store_limit_bytes) == self.lowest_limit_bytes();
-            found.extend(findings::check_memory(
-                status,
-                rejected_ago_ms.filter(|_| has_lowest_limit),
-            ));
-        }
+        let lowest_limit = self.lowest_limit_bytes();
+        found.extend(findings::check_memory(members.clone(), |status| {
+            rejected_ago_ms.filter(|_| Some(status.store_limit_bytes) == lowest_limit)
+        }));
         if let Some(leader) = self.leader {
             found.extend(findings::check_read_only(leader, &Vec::from_iter(members.clone())));
             let is_healthy_follower =

@@ -27,7 +27,7 @@ pub const DETAILS: &str = include_str!("../../grafana/dashboards/details.json");
 
 pub const OVERVIEW_UID: &str = "paxos-cluster";
 pub const DETAILS_UID: &str = "paxos-details";
-const DATA_SOURCE_UID: &str = "paxos-prometheus";
+pub const DATA_SOURCE_UID: &str = "paxos-prometheus";
 /// The data source for jobs with Prometheus' default scrape interval.
 pub const SLOW_DATA_SOURCE_UID: &str = "paxos-prometheus-1m";
 

@@ -23,6 +23,11 @@ pub(super) const TERMS: &[Term] = &[
                   disk. A slot is a position in the log, and can hold many writes.",
     },
     Term {
+        word: "data limit",
+        meaning: "How much of this node's limit the data uses. At 100% on any node, writes that add \
+                  data are rejected.",
+    },
+    Term {
         word: "insecure",
         meaning: "The settings disable a security feature. This is normal for a test on one \
                   machine. For production, see [security] in the inventory.",

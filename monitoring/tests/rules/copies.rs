@@ -66,6 +66,7 @@ fn own_labels(metric: &Metric, target: &str) -> Vec<(String, usize)> {
             "code" => &["ok", "oom"],
             "direction" => &["out"],
             "db" => &["db0"],
+            "result" => &["won", "x"],
             "limit" => &["data"],
             "reason" => &["memory"],
             _ => &["x"],
@@ -165,10 +166,10 @@ mod long_runs {
             let is_current =
                 !["rate(", "increase(", "changes(", "ALERTS"].iter().any(|it| query.contains(it));
             // The link of a firing alert may go to any node that is up.
-            let shown = if query.contains("ALERTS") { "max without (instance)" } else { "" };
+            let shown = if query.contains("ALERTS") { "max without (runbook)" } else { "" };
             cases.push((
                 title,
-                format!("{shown}({})", panels::expanded(&query, "demo")),
+                format!("{shown}({})", panels::expanded(panels::unfiltered(&query), "demo")),
                 is_current,
             ));
         }

@@ -47,6 +47,37 @@ fn units_apply_only_to_the_fields_that_they_are_meant_for() {
     }
 }
 
+#[test]
+fn first_screen_has_the_verdict_the_alerts_and_the_three_statistics() {
+    // A window of 768 pixels has room for this many lines of the grid below Grafana's own bars.
+    const LINES: u64 = 16;
+    let mut shown = panels::of(OVERVIEW);
+    shown.retain(|it| {
+        ["y", "h"].map(|key| it["gridPos"][key].as_u64().unwrap()).iter().sum::<u64>() <= LINES
+    });
+    for title in
+        ["Failure tolerance", "Firing alerts", "Leader changes", "Chosen slots", "Replication lag"]
+    {
+        assert!(shown.iter().any(|panel| panel["title"] == title), "{title}");
+    }
+}
+
+#[test]
+fn graphs_are_few_and_have_one_unit_and_one_color_for_each_node() {
+    assert!(panels::of(DETAILS).iter().filter(|panel| panel["type"] != "row").count() <= 50);
+    for panel in all_panels().filter(|panel| panel["type"] == "timeseries") {
+        let title = &panel["title"];
+        assert_eq!(overridden(&panel, "unit", |_| true), [] as [Value; 0], "{title}");
+        for target in list(&panel, "targets") {
+            let legend = target["legendFormat"].as_str().unwrap();
+            // Grafana derives this kind of color from the whole name of the series.
+            let has_own_color = legend == "{{node_name}}"
+                && panel["fieldConfig"]["defaults"]["color"]["mode"] == "palette-classic-by-name";
+            assert!(has_own_color || !legend.contains("node_name"), "{title}");
+        }
+    }
+}
+
 /// Grafana gives null and NaN the color of the lowest threshold, which is green unless it is set.
 #[test]
 fn missing_data_is_never_green() {

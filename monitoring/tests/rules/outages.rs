@@ -492,6 +492,7 @@ fn only_outage_alerts_are_critical() {
 #[test]
 #[ignore = "needs promtool"]
 fn overview_shows_the_impact() {
+    const PROBLEMS: &str = "Gateways with a problem";
     const N1_IS_DOWN: &str = r#"== 0 and label_replace(vector(1), "node_name", "n1", "", "")"#;
     let shows = |title: &str, condition: &str| {
         let (_, query) = panels::queries().into_iter().find(|it| it.0 == title).expect(title);
@@ -503,6 +504,17 @@ fn overview_shows_the_impact() {
     };
     let availability =
         |count: u32| shows("Availability, 5 min", &format!("* 22 > {count} - 0.5 < {count} + 0.5"));
+    // The alert with the lowest value is in the first row.
+    let first_alert = |alert: &str, step: &str, runbook: &str| {
+        let (_, query) = panels::queries().into_iter().find(|it| it.0 == "Firing alerts").unwrap();
+        let query = panels::expanded(&query, "demo");
+        let labels = format!("{{alertname='{alert}',step='paxosctl {step}',runbook='{runbook}'}}");
+        json!({
+            "expr": format!("({query}) < 2"),
+            "eval_time": format!("{}s", 90 - START),
+            "exp_samples": [{ "labels": labels, "value": 1 }],
+        })
+    };
     let unseen_failure: Fault = |s| {
         s.has_monitor_restarted = true;
         s.lose_quorum()
@@ -512,8 +524,15 @@ fn overview_shows_the_impact() {
         (|s| s.partition(GATEWAYS), vec![availability(12)]),
         (|s| s.power_off(GATEWAYS), vec![availability(12)]),
         (|s| s.power_off(NODES), vec![availability(12)]),
-        (|s| s.partition(&["g1"]), vec![availability(17), shows("Gateways", "== 0")]),
-        (|s| s.power_off(&["g1"]), vec![availability(22), shows("Gateways", "== -1")]),
+        (
+            |s| s.partition(&["g1"]),
+            vec![availability(17), shows(PROBLEMS, "== 0"), shows("Gateways serving", "== 1")],
+        ),
+        (|s| s.power_off(&["g1"]), vec![availability(22), shows(PROBLEMS, "== -1")]),
+        // No node sees these failures.
+        (|s| s.partition(&["g2"]), vec![shows("Failures per second", "> 0.9 < 1.1")]),
+        (Second::lose_quorum, vec![first_alert("PaxosQuorumLost", "status", "http://n3/runbook")]),
+        (|s| s.lose_leader().power_off(NODES), vec![first_alert("PaxosQuorumLost", "status", "#")]),
         (|s| s.hide(NODES), vec![shows("Nodes that are down", N1_IS_DOWN)]),
         (unseen_failure, vec![shows("Leader", "== 0"), shows("Failure tolerance", "< 0")]),
     ];

@@ -50,3 +50,9 @@ pub(crate) fn expanded(query: &str, cluster: &str) -> String {
         .replace("$__interval", "15s")
         .replace("$__range", "30m")
 }
+
+/// Removes the last comparison of a query that shows only problems, so that it has a result on a
+/// healthy cluster too.
+pub(crate) fn unfiltered(query: &str) -> &str {
+    query.strip_suffix(" > 0").or(query.strip_suffix(" < 1")).unwrap_or(query)
+}

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use gateway_core::{Gateway, Reason};
@@ -18,6 +19,7 @@ const NAME_BYTES_MAX: usize = 64;
 pub(crate) struct Metrics {
     exposition: Exposition,
     latest: Mutex<Health>,
+    closed_count: AtomicU64,
 }
 
 #[derive(Clone)]
@@ -29,6 +31,8 @@ pub struct Health {
     pub client_count: usize,
     /// Number of connections accepted since startup.
     pub accepted_count: u64,
+    /// Number of client connections that the gateway has closed or rejected since startup.
+    pub closed_count: u64,
     /// The addresses and names of a few clients.
     pub client_sample: Vec<(Option<SocketAddr>, String)>,
     /// The addresses of the serving nodes. New clients go to the first one.
@@ -64,11 +68,12 @@ impl Metrics {
             obstacle: None,
             client_count: 0,
             accepted_count: 0,
+            closed_count: 0,
             client_sample: Vec::new(),
             nodes: Vec::new(),
             lossy_nodes: Vec::new(),
         };
-        Metrics { exposition, latest: Mutex::new(health) }
+        Metrics { exposition, latest: Mutex::new(health), closed_count: AtomicU64::new(0) }
     }
 
     pub(crate) fn publish(
@@ -104,6 +109,7 @@ impl Metrics {
             obstacle,
             client_count: stats.client_count,
             accepted_count,
+            closed_count: self.closed_count.load(Relaxed),
             client_sample: sample.collect(),
             nodes,
             lossy_nodes: gateway.lossy_nodes().map(str::to_owned).collect(),
@@ -133,6 +139,7 @@ impl Metrics {
 
     pub(crate) fn count_closed(&self, reason: &str) {
         self.exposition.counter_with(&table::CLOSED_CLIENTS, &[reason]).inc();
+        self.closed_count.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn health(&self) -> Health {

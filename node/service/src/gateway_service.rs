@@ -29,13 +29,14 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use api::service::{Access, Client, GatewaySettings, Settings, Sibling, SiblingState, Status};
 use api::shutdown::ShutdownRisk;
 use gateway::{Endpoints, Options, Running, StartError, Update};
 use monitoring::http::server::HttpResponse;
+use monitoring::last_minute::LastMinute;
 use tokio::sync::watch;
 
 use self::siblings::{DataDir, Offer, Ports, Report};
@@ -58,6 +59,7 @@ pub(crate) struct GatewayService {
     /// The latest status and metrics from this gateway's other processes, by pid.
     siblings: BTreeMap<u32, Report>,
     totals: watch::Sender<Totals>,
+    closed: LastMinute,
     shutdown_risk: watch::Receiver<Option<ShutdownRisk>>,
 }
 
@@ -163,6 +165,7 @@ impl GatewayService {
             predecessor,
             siblings: BTreeMap::new(),
             totals: watch::Sender::new(Totals::default()),
+            closed: LastMinute::default(),
             shutdown_risk: shutdown::watch_risk(deploy_dir.to_owned()),
         })
     }
@@ -262,6 +265,7 @@ impl Service for GatewayService {
         let health = self.running.health();
         let problem =
             if health.has_stalled() { Some("it has stalled") } else { health.readiness.err() };
+        let closed = self.closed.increase(Instant::now(), vec![health.closed_count]);
         (!self.running.has_exited()).then(|| Status {
             problem: problem.map(str::to_owned),
             obstacle: health.obstacle,
@@ -269,6 +273,7 @@ impl Service for GatewayService {
             lossy_nodes: health.lossy_nodes,
             client_count: health.client_count,
             accepted_count: health.accepted_count,
+            recently_closed_count: closed[0],
             shutdown_risk: *self.shutdown_risk.borrow(),
             can_share_ports: self.dir.has_own_socket(),
             siblings: self.describe_siblings(),

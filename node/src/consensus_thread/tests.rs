@@ -117,6 +117,7 @@ impl SingleNode {
         let (mailboxes, control_requests) = Mailboxes::new(synced);
         let Engine { consensus, data } = engine;
         let handle = Handle::new(data_thread::Setup {
+            queues: Default::default(),
             data,
             behaviour: config.behaviour.clone(),
             is_open: true,

@@ -431,6 +431,10 @@ impl Blocking {
         true
     }
 
+    pub(super) fn summary(&self) -> impl Iterator<Item = (BlockingCall<'_>, usize, usize)> {
+        self.waiters.summary()
+    }
+
     pub(super) fn blocked_count(&self) -> usize {
         self.waiters.sleeping_count()
             + rule!(EarlyPopCountsAsBlocked, self.waiters.early_pop_count())

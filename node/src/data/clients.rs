@@ -229,6 +229,8 @@ impl Clients {
             self.statistics.count_rejection(limit);
         }
         if let Some(client) = self.table.by_id.get(&id) {
+            let usage = self.statistics.usage_by_user.entry(client.connection.user_id());
+            usage.or_default().took_us += log.took_us();
             self.statistics.activity.add(log, client.connection.caller());
         }
     }
@@ -325,7 +327,8 @@ impl Clients {
     fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {
         if let Some(client) = self.table.get(id.client_id) {
             let &Pending { op, arrived_us, .. } = client.pending_request(id.sequence);
-            self.statistics.count_reply(op, code, self.table.now_us.saturating_sub(arrived_us));
+            let took_us = self.table.now_us.saturating_sub(arrived_us);
+            self.statistics.count_reply(client.connection.user_id(), op, code, took_us);
         }
         self.finish_uncounted(id, complete);
     }

@@ -69,6 +69,7 @@ struct Endpoints {
     scrape_from: ScrapeFrom,
     history: Mutex<History>,
     graphs: Mutex<Recorder>,
+    last_minute: Mutex<Option<api::status::Traffic>>,
     /// Cache for `/cluster`: when the nodes were last queried, and the result as JSON.
     newest_overview: Arc<tokio::sync::Mutex<Option<(Instant, String)>>>,
 }
@@ -77,6 +78,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Endpo
     tokio::spawn(Arc::clone(&pages).follow_members());
     tokio::spawn(pages.scrape_from.clone().resolve_periodically());
     tokio::spawn(Arc::clone(&pages).record_history());
+    tokio::spawn(Arc::clone(&pages).adopt_history());
     let (mut readers, mut unauthenticated) =
         (ConnectionPermits::default(), ConnectionPermits::default());
     loop {
@@ -117,7 +119,7 @@ impl Endpoints {
         own_names: Vec<String>,
         scrape_from: ScrapeFrom,
     ) -> Self {
-        let (history, graphs, newest_overview) = Default::default();
+        let (history, graphs, last_minute, newest_overview) = Default::default();
         let endpoints = Endpoints {
             latest_status,
             own_address,
@@ -125,6 +127,7 @@ impl Endpoints {
             scrape_from,
             history,
             graphs,
+            last_minute,
             newest_overview,
         };
         endpoints.allow_members();

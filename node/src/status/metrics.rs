@@ -2,17 +2,21 @@
 //! latest `NodeStatus`, so `/metrics` and `/status` agree. Every series whose labels are known
 //! exists from startup, so that Prometheus sees the first event as an increase (PITFALLS 51).
 
+use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
 use api::backup_job::FailureKind;
-use api::status::NodeStatus;
+use api::status::{NodeStatus, Traffic};
 use monitoring::exposition::Exposition;
+use monitoring::last_minute::LastMinute;
 use monitoring::metrics as table;
 use paxos::{Deposed, Note};
+use prometheus::core::Metric;
 use prometheus::local::{LocalHistogram, LocalIntCounter};
 use prometheus::{Gauge, Histogram, IntCounter};
 use store::Limit;
 
+pub use self::commands::Usage;
 use self::recent_latency::RecentLatency;
 
 mod commands;
@@ -25,6 +29,7 @@ pub struct Metrics {
     pub exposition: Exposition,
     requests: Vec<IntCounter>,
     request_seconds: Vec<Histogram>,
+    exported: Mutex<commands::Exported>,
     sync_seconds: Histogram,
     pub(crate) recent_syncs: RecentLatency,
     pub proposals_chosen: IntCounter,
@@ -129,6 +134,7 @@ impl Metrics {
                 .map(|labels| e.counter_with(&table::CLIENT_REQUESTS, &labels))
                 .collect(),
             request_seconds: table::OPS.iter().map(seconds).collect(),
+            exported: Mutex::default(),
             sync_seconds: e.histogram(&table::JOURNAL_SYNC_DURATION),
             recent_syncs: RecentLatency::default(),
             proposals_chosen: e.counter_with(&table::PROPOSALS, &["chosen"]),
@@ -157,6 +163,27 @@ impl Metrics {
             requests: self.requests.iter().map(IntCounter::local).collect(),
             seconds: self.request_seconds.iter().map(Histogram::local).collect(),
         }
+    }
+
+    /// Returns the reads and writes of the last minute. Call this every second or more often, with
+    /// the same `window`.
+    pub fn traffic(&self, window: &mut LastMinute) -> Traffic {
+        // The number of all requests, that of the failed ones, and the cumulative buckets.
+        let mut totals = vec![0; 2 + table::COMMIT_BUCKETS.len()];
+        for op in [Op::Read as usize, Op::Write as usize] {
+            let metric = self.request_seconds[op].metric();
+            totals[0] += metric.get_histogram().get_sample_count();
+            for code in [Code::ClusterDown, Code::TryAgain, Code::Oom, Code::Unknown] {
+                totals[1] += self.requests[op * table::CODES.len() + code as usize].get();
+            }
+            for (total, bucket) in totals[2..].iter_mut().zip(metric.get_histogram().get_bucket()) {
+                *total += bucket.cumulative_count();
+            }
+        }
+        let counts = window.increase(Instant::now(), totals);
+        let bucket = counts[2..].iter().position(|count| 100 * count >= 99 * counts[0]);
+        let p99_us = bucket.map_or(u64::MAX, |it| (table::COMMIT_BUCKETS[it] * 1e6).round() as u64);
+        Traffic { commands: counts[0], failed: counts[1], p99_us: p99_us.min(Traffic::P99_US_MAX) }
     }
 
     /// Records one of this node's batches, which the store executed `took_us` after it was sent.
@@ -259,7 +286,10 @@ mod tests {
         let metrics = Metrics::new("1.2.3", "abc");
         metrics.set_names("demo", "n1");
         let page = metrics.page(None);
-        for metric in table::TABLE.iter().filter(|metric| !metric.labels.contains(&"peer")) {
+        for metric in table::TABLE
+            .iter()
+            .filter(|metric| !matches!(metric.labels, ["peer", ..] | [_, "queue"]))
+        {
             let head = format!("# TYPE {} ", metric.name);
             assert!(page.contains(&head), "{} has no series", metric.name);
         }

@@ -1,4 +1,6 @@
-//! Tests the metrics about commands and keys, and `paxosctl debug memory`.
+//! Tests the metrics about commands, users, keys and queues, and `paxosctl debug memory`.
+
+use std::io::{Read, Write};
 
 use ctl::local::metric;
 use redis_client::{Client, CommandResult, Target};
@@ -7,7 +9,7 @@ use test_support::wait::until;
 
 use crate::inventory::paxosctl;
 use crate::lab_harness::CommandOutput;
-use e2e::local_cluster::{TIMEOUT, TestCluster, call, start};
+use e2e::local_cluster::{APP, TIMEOUT, TestCluster, User, call, start, start_with_users};
 
 async fn send(client: &mut Client, line: &str) -> CommandResult {
     client.call(&Vec::from_iter(line.split(' ').map(str::as_bytes))).await
@@ -69,6 +71,122 @@ async fn command_metrics_add_up_across_nodes_and_survive_a_reset() {
         };
         assert_eq!(count("failed").await + count("rejected").await, 3.0, "{command}");
     }
+}
+
+#[tokio::test]
+async fn load_and_errors_are_charged_to_their_user() {
+    let batch = User { name: "batch", password: &APP.password[1..], ..APP };
+    let cluster = start_with_users(1, &[APP, batch]).await;
+    let node = &cluster.nodes[0].listen;
+    let of = async |name: &str, user: &str| {
+        metric(node.http, &format!("paxos_user_{name}_total{{user=\"{user}\"}}")).await
+    };
+    until("an idle user has series", async || of("errors", "batch").await == Some(0.0)).await;
+    let script = "EVAL \"for i = 1, 300000 do end redis.call('set', 'k', 'v')\" 0";
+    for (user, password, lines) in [
+        ("batch", &APP.password[1..], format!("{script}\r\n").repeat(3)),
+        ("app", APP.password, "GET k\r\nINCR k\r\nNOSUCH\r\n".to_owned()),
+    ] {
+        let mut stream = std::net::TcpStream::connect(node.client).unwrap();
+        write!(stream, "AUTH {user} {password}\r\n{lines}QUIT\r\n").unwrap();
+        stream.read_to_end(&mut Vec::new()).unwrap();
+    }
+    until("all replies are counted", async || of("commands", "app").await == Some(5.0)).await;
+    assert_eq!(of("commands", "batch").await, Some(5.0));
+    assert_eq!((of("errors", "app").await, of("errors", "batch").await), (Some(2.0), Some(0.0)));
+    assert!(of("duration_seconds", "batch").await > of("duration_seconds", "app").await);
+}
+
+#[tokio::test]
+async fn queues_report_their_length_their_consumers_and_a_backlog_that_nobody_takes() {
+    let mut cluster = start(1, |_| {}).await;
+    let client = &mut Client::new(cluster.target(), 0);
+    for line in [
+        "RPUSH q:list a b c",
+        "RPUSH q:busy 1 2",
+        "ZADD q:zset 1 a 2 b",
+        "XADD q:stream 1-0 a b",
+        "XGROUP CREATE q:stream workers 0",
+        "XADD q:log 1-0 a b",
+        "SADD q:set a",
+        "RPUSH other a",
+    ] {
+        call(client, &Vec::from_iter(line.split(' ').map(str::as_bytes))).await;
+    }
+    call(client, &[b"RPUSH", b"q:\"\xff", b"a"]).await;
+    call(client, &[b"EVAL", b"for i = 1, 30000 do redis.call('set', 'q:' .. i, 1) end", b"0"])
+        .await;
+    let node = cluster.node(1);
+    node.kill();
+    let settings = std::fs::read_to_string(node.config_path()).unwrap();
+    std::fs::write(node.config_path(), format!("queues = ['q:*']\n{settings}")).unwrap();
+    node.start().unwrap();
+    let listen = node.listen.clone();
+    let of = async |name: &str, queue: &str| {
+        metric(listen.http, &format!("paxos_queue_{name}{{db=\"db0\",queue=\"q:{queue}\"}}")).await
+    };
+    let expect = async |name: &str, queue: &str, value: f64| {
+        until(&format!("{name} of {queue} is {value}"), async || {
+            of(name, queue).await == Some(value)
+        })
+        .await;
+    };
+    for (queue, length) in
+        [("list", 3.0), ("zset", 2.0), ("stream", 1.0), ("log", 1.0), (r#"\\\"\\xff"#, 1.0)]
+    {
+        expect("length", queue, length).await;
+    }
+
+    // Producers do not count as consumers, and a busy queue may keep its length.
+    let mut job = 2;
+    until("the backlogs have waited", async || {
+        job += 1;
+        for line in [
+            "RPUSH q:list N",
+            "ZADD q:zset N N",
+            "XADD q:stream N-0 a b",
+            "LMOVE q:busy q:busy LEFT RIGHT",
+        ] {
+            send(client, &line.replace('N', &job.to_string())).await;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(150)).await;
+        let mut have_waited = true;
+        for queue in ["list", "zset", "stream"] {
+            have_waited &= of("unconsumed_seconds", queue).await >= Some(3.0);
+        }
+        have_waited && of("unconsumed_seconds", "busy").await == Some(0.0)
+    })
+    .await;
+    assert_eq!(of("unconsumed_seconds", "log").await, Some(0.0), "a stream without a group");
+    for line in ["DEL q:list", "DEL q:zset", "XREADGROUP GROUP workers w STREAMS q:stream >"] {
+        send(client, line).await;
+    }
+    expect("length", "list", 0.0).await;
+    for queue in ["list", "zset", "stream"] {
+        expect("unconsumed_seconds", queue, 0.0).await;
+    }
+
+    let consumers = [0; 2].map(|_| {
+        let mut stream = std::net::TcpStream::connect(listen.client).unwrap();
+        stream.write_all(b"BLPOP other:new q:new 0\r\n").unwrap();
+        stream
+    });
+    expect("blocked_consumers", "new", 2.0).await;
+    drop(consumers);
+    expect("blocked_consumers", "new", 0.0).await;
+
+    send(client, "FLUSHALL").await;
+    call(client, &[b"EVAL", b"for i = 1, 999 do redis.call('rpush', 'q:' .. i, 1) end", b"0"])
+        .await;
+    until("the number of series has reached its limit", async || {
+        let page = monitoring::http::get(&listen.http.to_string(), "/metrics", TIMEOUT)
+            .await
+            .unwrap()
+            .text;
+        assert!(!page.contains("q:set") && !page.contains("queue=\"other"), "{page}");
+        page.matches("\npaxos_queue_length{").count() == 250
+    })
+    .await;
 }
 
 fn debug_memory(cluster: &TestCluster, options: &str) -> CommandOutput {

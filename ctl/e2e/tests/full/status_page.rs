@@ -70,6 +70,14 @@ impl Browser {
         self.evaluate("document.body.innerText").as_str().unwrap_or_default().to_owned()
     }
 
+    async fn until_shown(&mut self, words: &[&str]) {
+        until(&format!("the page shows {words:?}"), async || {
+            let text = self.text();
+            words.iter().all(|word| text.contains(word))
+        })
+        .await;
+    }
+
     /// Hovers over the first occurrence of `word` with a dotted underline, if there is one.
     fn hover_over(&mut self, word: &str) {
         let place = self.evaluate(&format!(
@@ -96,7 +104,7 @@ impl Drop for Browser {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn page_shows_a_killed_leader_and_keeps_its_last_state() {
+async fn page_shows_a_killed_leader_and_leads_to_another_node_when_its_own_dies() {
     let mut cluster = start(3, |_| {}).await;
     let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let own = leader % 3 + 1;
@@ -104,23 +112,113 @@ async fn page_shows_a_killed_leader_and_keeps_its_last_state() {
     let Some(mut browser) = Browser::open(&url) else {
         return skipped("chromium is not installed (Debian: chromium)");
     };
-    let mut until_shown = async |words: &[&str]| {
-        until(&format!("the page shows {words:?}"), async || {
-            let text = browser.text();
-            words.iter().all(|word| text.contains(word))
-        })
-        .await;
-    };
-    until_shown(&["Healthy", "3/3 up", "covers only the nodes", &format!("leader n{leader}")])
+    browser
+        .until_shown(&["Healthy", "3/3 up", "covers only the nodes", &format!("leader n{leader}")])
         .await;
 
     cluster.node(leader).kill();
     let down = format!("n{leader} is down");
     let start = format!("paxosctl start -n n{leader}");
-    until_shown(&["Degraded", "2/3 up", &down, &start, &format!("n{leader} disconnected")]).await;
+    browser
+        .until_shown(&["Degraded", "2/3 up", &down, &start, &format!("n{leader} disconnected")])
+        .await;
 
     cluster.node(own).kill();
-    until_shown(&["No response from this node since", "Degraded", "2/3 up"]).await;
+    browser.until_shown(&["No response from this node since", "state is unknown"]).await;
+    let text = browser.text();
+    assert!(!text.contains("Degraded") && !text.contains("2/3 up"), "{text}");
+    let links = browser.evaluate("[...document.querySelectorAll('#others a')].map((a) => a.href)");
+    let survivor = json!(format!("http://{}/", cluster.node(6 - own - leader).listen.http));
+    assert!(links.as_array().unwrap().contains(&survivor), "{links}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn page_reports_an_outage_and_still_shows_it_after_a_rolling_restart() {
+    let mut cluster = start(3, |_| {}).await;
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
+    let (own, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let url = format!("http://{}/", cluster.node(own).listen.http);
+    let Some(mut browser) = Browser::open(&url) else {
+        return skipped("chromium is not installed (Debian: chromium)");
+    };
+    browser.until_shown(&["Healthy", "became leader", "in the last minute"]).await;
+
+    cluster.node(leader).pause();
+    cluster.node(third).pause();
+    let first_silent = format!("Check n{} (", leader.min(third));
+    browser.until_shown(&["Unavailable", &first_silent, "no leader"]).await;
+    assert!(!browser.text().contains("member remove"), "{}", browser.text());
+    for id in [leader, third] {
+        cluster.node(id).kill();
+        cluster.node(id).start().unwrap();
+    }
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+    browser.until_shown(&["Healthy"]).await;
+
+    let script = "[...document.querySelectorAll('#events .no-leader time')].at(-1)?.textContent";
+    browser.evaluate("document.getElementById('all-events').click()");
+    let outage_time = browser.evaluate(script);
+    assert!(outage_time.is_string(), "{}", browser.text());
+    let oldest_ms = async |cluster: &e2e::local_cluster::TestCluster, id| {
+        status_of(cluster, id).await.events.iter().map(|event| event.time_ms).min()
+    };
+    let first_ms = oldest_ms(&cluster, own).await.unwrap();
+    for id in [leader, third, own] {
+        cluster.node(id).terminate();
+        until("the node has stopped", async || cluster.node(id).has_exited()).await;
+        cluster.node(id).start().unwrap();
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+        until("the node has taken over the events", async || {
+            oldest_ms(&cluster, id).await.is_some_and(|time_ms| time_ms < first_ms + 1_000)
+        })
+        .await;
+    }
+    browser.until_shown(&["Healthy"]).await;
+    let count =
+        |browser: &mut Browser| browser.evaluate("document.querySelectorAll('#events li').length");
+    browser.evaluate("{ const all = document.getElementById('all-events'); if (all.textContent.includes('all')) all.click() }");
+    assert!(count(&mut browser).as_u64().unwrap() > 12, "{}", browser.text());
+    assert!(browser.evaluate(script).is_string(), "{}", browser.text());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn graph_gives_a_time_and_a_value_to_mouse_finger_and_keys() {
+    let mut cluster = start(1, |_| {}).await;
+    let url = format!("http://{}/", cluster.node(1).listen.http);
+    let Some(mut browser) = Browser::open(&url) else {
+        return skipped("chromium is not installed (Debian: chromium)");
+    };
+    browser.until_shown(&["Leader changes"]).await;
+    let place = browser.evaluate(
+        "{ const svg = document.querySelector('.graph svg'); svg.scrollIntoView(); svg.getBoundingClientRect().toJSON() }",
+    );
+    let at = |key: &str| place[key].as_f64().unwrap();
+    let (left, right, y) = (at("left") + 2.0, at("right") - 1.0, at("top") + 9.0);
+    let mut expect = async |method: &str, events: &[Value], value: &str| {
+        for event in events {
+            browser.call(method, event.clone());
+        }
+        until(&format!("the graph shows `{value}` after {events:?}"), async || {
+            let text = browser.evaluate("document.querySelector('.graph output').textContent");
+            text.as_str()
+                .unwrap()
+                .split_once(": ")
+                .is_some_and(|(time, shown)| time.len() == 8 && shown == value)
+        })
+        .await;
+    };
+    let changes = status_of(&cluster, 1).await.leader_changes.to_string();
+    let mouse = |x| json!({ "type": "mouseMoved", "x": x, "y": y });
+    expect("Input.dispatchMouseEvent", &[mouse(right)], &changes).await;
+    let tap = [
+        json!({ "type": "touchStart", "touchPoints": [{ "x": left, "y": y }] }),
+        json!({ "type": "touchEnd", "touchPoints": [] }),
+    ];
+    expect("Input.dispatchTouchEvent", &tap, "no data").await;
+    let focus = json!({ "expression": "document.querySelector('.graph svg').focus()" });
+    expect("Runtime.evaluate", &[focus], "no data").await;
+    let keys = vec![json!({ "type": "keyDown", "key": "ArrowRight" }); 48];
+    expect("Input.dispatchKeyEvent", &keys, &changes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,8 +244,7 @@ async fn page_explains_its_terms_in_tooltips() {
     }
 }
 
-/// The restarted node has no history from before its restart, so the graphs on its status page need
-/// data from its peers.
+/// A node keeps its history in memory, so after a restart its graphs need data from its peers.
 #[tokio::test(flavor = "multi_thread")]
 async fn page_of_a_restarted_leader_graphs_the_time_before_its_start() {
     let mut cluster = start(3, |_| {}).await;

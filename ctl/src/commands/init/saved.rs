@@ -194,7 +194,7 @@ fn sanitize_inventory(inventory: &str, preset: Option<&str>) -> Result<SavedInve
     };
     keep_only(inventory.get_mut("cluster"), &["name", "config"]);
     keep_only(inventory.get_mut("security"), &["peers", "clients", "scrape_from"]);
-    keep_only(inventory.get_mut("monitoring"), &["scrape_interval", "host"]);
+    keep_only(inventory.get_mut("monitoring"), &["scrape_interval", "queues", "host"]);
     for table in tables_with_ssh(&mut inventory) {
         keep_only(table.remove("ssh").as_mut(), &[]);
     }

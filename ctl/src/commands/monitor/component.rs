@@ -59,9 +59,20 @@ pub(super) async fn open(context: &Context, inventory: &Inventory, name: &str) -
         .tempdir_in("/tmp")
         .map_err(internal("create a temporary directory"))?;
     let socket = directory.path().join("tunnel");
-    let local = free_local_address();
+    let local = free_local_address()?;
     let listener = TcpListener::bind(local).await.map_err(internal("open a local port"))?;
     announce(context, name, &command.url.replace(&command.listen.to_string(), &local.to_string()));
+    let script = match name {
+        "alertmanager" => Some("generate-ui.sh; or use `amtool` there"),
+        "prometheus" => Some("install-ui.sh"),
+        _ => None,
+    };
+    if let Some(script) = script {
+        context.ui.hint(format!(
+            "if the page is only a placeholder, the monitor's package has no web interface. On \
+             Debian, add one with the package's {script}"
+        ));
+    }
     tokio::select! {
         result = forward(host, socket.display(), command.listen) => result,
         result = serve(listener, local, socket.clone(), authorization) => result,

@@ -15,8 +15,6 @@ use crate::error::internal;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// The first local port to try for the tunnel. `paxosctl run` uses ports starting at 7379.
-const TUNNEL_PORT: u16 = 17_381;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether this machine can open a node's status page, ordered from best to worst.
@@ -45,7 +43,7 @@ pub async fn open_status_page(context: &Context, inventory: &Inventory) -> Resul
         return Ok(());
     }
     let host = find_running_node(context, inventory, &hosts).await?;
-    let local = free_local_address();
+    let local = free_local_address()?;
     announce(context, "status page", &format!("http://{local}/"));
     if let Some((Access::Forbidden(local_ip), page)) = best {
         context.ui.hint(scrape_from_hint(inventory, &page, local_ip));
@@ -111,8 +109,8 @@ async fn probe_access(address: &str) -> Access {
     }
 }
 
-pub(super) fn free_local_address() -> SocketAddr {
-    let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let is_free = |port: &u16| TcpListener::bind(address(*port)).is_ok();
-    address((TUNNEL_PORT..TUNNEL_PORT + 100).find(is_free).unwrap_or(TUNNEL_PORT))
+/// Returns an address that the kernel has chosen, so that it is none that another program expects.
+pub(super) fn free_local_address() -> Result<SocketAddr> {
+    let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|it| it.local_addr());
+    address.map_err(internal("open a local port"))
 }

@@ -204,6 +204,17 @@ impl Waiters {
         })
     }
 
+    /// Returns a command of each wait queue, the position of the key in that command, and the
+    /// number of waiters.
+    pub(super) fn summary(&self) -> impl Iterator<Item = (BlockingCall<'_>, usize, usize)> {
+        let mut entries = self.queues.iter().peekable();
+        std::iter::from_fn(move || {
+            let ((awaited, _), (id, position)) = entries.next()?;
+            let others = std::iter::from_fn(|| entries.next_if(|((other, _), _)| other == awaited));
+            Some((self.by_client[id].call(), *position, 1 + others.count()))
+        })
+    }
+
     /// Returns every key that has a wait queue.
     pub(super) fn all_keys(&self) -> BTreeSet<KeyId> {
         self.queues.keys().map(|(awaited, _)| awaited.key).collect()

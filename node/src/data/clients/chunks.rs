@@ -88,7 +88,7 @@ impl Clients {
             self.table.now_us.saturating_sub(client.pending_request(id.sequence).arrived_us);
         let wants_reply = client.wants_reply(id.sequence);
         let code = self.statistics.count_error(reply.error_code());
-        self.statistics.count_reply(op, code, took_us);
+        self.statistics.count_reply(client.connection.user_id(), op, code, took_us);
         if !wants_reply {
             reply.truncate(0);
         }

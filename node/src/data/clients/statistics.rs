@@ -1,13 +1,14 @@
 //! Request statistics for this node's clients. They never affect the reply to a data command.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use store::activity::Activity;
 use store::commands::ConnectionState;
-use store::{Limit, Store};
+use store::{Limit, Store, UserId};
 
 use crate::status::logging::LogLimiter;
-use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
+use crate::status::metrics::{Code, Metrics, Op, RequestCounts, Usage};
 
 #[derive(Default)]
 pub struct Statistics {
@@ -16,6 +17,7 @@ pub struct Statistics {
     pub request_counts: Option<RequestCounts>,
     /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
     pub activity: Activity,
+    pub usage_by_user: BTreeMap<UserId, Usage>,
     warnings: LogLimiter,
 }
 
@@ -66,7 +68,10 @@ impl Statistics {
         }
     }
 
-    pub(super) fn count_reply(&self, op: Op, code: Code, took_us: u64) {
+    pub(super) fn count_reply(&mut self, user: UserId, op: Op, code: Code, took_us: u64) {
+        let usage = self.usage_by_user.entry(user).or_default();
+        usage.replies += 1;
+        usage.errors += u64::from(!matches!(code, Code::Ok | Code::Moved));
         if let Some(counts) = &self.request_counts {
             counts.observe(op, code, took_us);
         }

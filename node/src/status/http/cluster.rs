@@ -9,9 +9,10 @@ use api::service::{LISTINGS_FILE, Listing};
 use api::status::{Member, NodeStatus};
 use monitoring::graphs::Point;
 use monitoring::health::Observations;
+use monitoring::last_minute::LastMinute;
 use monitoring::sample::{Failure, Reading, Sample, ServiceSample, Target, Via};
 use monitoring::scrape::{self, Deadlines};
-use monitoring::{http, overview};
+use monitoring::{graphs, http, overview, timeline};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -27,6 +28,8 @@ const SERVICE_CONNECTIONS_MAX: usize = 16;
 /// How often the node compares its status with the previous one, to build the history of the last
 /// hour.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a starting node tries to read the history of all its peers.
+const ADOPTION_ATTEMPTS: usize = 3;
 
 impl Endpoints {
     /// Returns this node's latest status, adding the fields that the event loop does not set.
@@ -39,6 +42,7 @@ impl Endpoints {
             needs_host_check: crate::os::binary::needs_host_check(),
             events: self.history.lock().expect("lock is not poisoned").events(),
             standalone_gateways: self.latest_status.standalone_gateways.borrow().clone(),
+            last_minute: *self.last_minute.lock().expect("lock is not poisoned"),
             ..self.latest_status.newest()?
         })
     }
@@ -70,12 +74,40 @@ impl Endpoints {
     }
 
     pub(super) async fn record_history(self: Arc<Self>) {
+        let mut window = LastMinute::default();
         loop {
+            let traffic = self.latest_status.metrics.traffic(&mut window);
+            *self.last_minute.lock().expect("lock is not poisoned") = Some(traffic);
             if let Ok(status) = self.latest_status.newest() {
                 self.graphs.lock().expect("lock is not poisoned").observe(&status);
                 self.history.lock().expect("lock is not poisoned").observe(status);
             }
             tokio::time::sleep(OBSERVE_INTERVAL).await;
+        }
+    }
+
+    /// Takes over the events and graphs from before this node started, once a peer is connected.
+    pub(super) async fn adopt_history(self: Arc<Self>) {
+        for _ in 0..ADOPTION_ATTEMPTS {
+            let status = loop {
+                tokio::time::sleep(OBSERVE_INTERVAL).await;
+                match self.latest_status.newest() {
+                    Ok(status) if status.peers.iter().any(|peer| peer.connected) => break status,
+                    _ => {}
+                }
+            };
+            let samples = self.scrape_members(&status).await;
+            let points = graphs::merge(&self.histories(&samples, status.id).await);
+            let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
+            let mut statuses = Vec::from_iter(readings.map(|reading| &reading.status));
+            statuses.retain(|it| it.cluster_uuid == status.cluster_uuid);
+            let Some(own) = statuses.iter().find(|it| it.id == status.id) else { continue };
+            let events = timeline::merge(&statuses, &points);
+            self.history.lock().expect("lock is not poisoned").adopt(events, own);
+            self.graphs.lock().expect("lock is not poisoned").adopt(points);
+            if statuses.len() == samples.len() {
+                return;
+            }
         }
     }
 

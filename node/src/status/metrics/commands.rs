@@ -1,10 +1,32 @@
-//! Exports the statistics that `INFO` has about commands and keys.
+//! Exports the statistics about commands, users, keys and queues.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use monitoring::metrics as table;
-use store::DatabaseStats;
 use store::activity::{Activity, CommandTotals};
+use store::commands::QueueWatch;
+use store::{DatabaseStats, UserId, Users};
 
 use super::{Metrics, raise, seconds};
+
+/// What one user's clients did since the last [`Metrics::add_usage`].
+#[derive(Clone, Copy, Default)]
+pub struct Usage {
+    pub replies: u64,
+    pub errors: u64,
+    pub took_us: u64,
+}
+
+/// What the last updates created.
+#[derive(Default)]
+pub(super) struct Exported {
+    users_revision: u32,
+    /// The values of the labels `db` and `queue`.
+    queues: BTreeSet<(String, String)>,
+}
+
+/// The user of clients that need no password.
+const DEFAULT_USER: &str = "default";
 
 impl Metrics {
     /// Creates the series that exist before any client has connected. A command's series otherwise
@@ -14,6 +36,49 @@ impl Metrics {
             self.set_command(name, CommandTotals::default());
         }
         self.set_databases(&[DatabaseStats::default()]);
+        self.add_to_user(DEFAULT_USER, Usage::default());
+    }
+
+    /// Leaves out the clients that have not authenticated.
+    pub(crate) fn add_usage(&self, users: &Users, usage: BTreeMap<UserId, Usage>) {
+        let mut exported = self.exported.lock().expect("lock is not poisoned");
+        if std::mem::replace(&mut exported.users_revision, users.revision()) != users.revision() {
+            users.iter().for_each(|user| self.add_to_user(&user.name, Usage::default()));
+        }
+        for (id, usage) in usage {
+            match users.of(id) {
+                Some(user) => self.add_to_user(&user.name, usage),
+                None if id == UserId::OPEN => self.add_to_user(DEFAULT_USER, usage),
+                None => {}
+            }
+        }
+    }
+
+    fn add_to_user(&self, name: &str, usage: Usage) {
+        let e = &self.exposition;
+        e.counter_with(&table::USER_COMMANDS, &[name]).inc_by(usage.replies);
+        e.counter_with(&table::USER_ERRORS, &[name]).inc_by(usage.errors);
+        e.counter_f64_with(&table::USER_DURATION, &[name]).inc_by(seconds(usage.took_us));
+    }
+
+    pub(crate) fn set_queues(&self, watch: &QueueWatch) {
+        let gauges = [table::QUEUE_LENGTH, table::QUEUE_BLOCKED, table::QUEUE_UNCONSUMED];
+        let mut current = BTreeSet::new();
+        for (db, name, queue) in watch.queues() {
+            let name = String::from_utf8(name.to_vec()).unwrap_or(name.escape_ascii().to_string());
+            let db = format!("db{db}");
+            let values =
+                [queue.length, queue.blocked_count, (queue.unconsumed_ms / 1_000) as usize];
+            for (gauge, value) in gauges.iter().zip(values) {
+                self.exposition.gauge_with(gauge, &[&db, &name]).set(value as f64);
+            }
+            current.insert((db, name));
+        }
+        let mut exported = self.exported.lock().expect("lock is not poisoned");
+        for (db, name) in exported.queues.difference(&current) {
+            gauges.iter().for_each(|gauge| self.exposition.remove_gauge(gauge, &[db, name]));
+        }
+        exported.queues = current;
     }
 
     pub(crate) fn set_activity(&self, activity: &Activity) {

@@ -175,7 +175,7 @@ impl Store {
     }
 
     /// Calls `inspect` with a view of the store as of the last log entry.
-    fn inspect<T>(&self, db: u8, inspect: impl FnOnce(View<'_>) -> T) -> T {
+    pub(super) fn inspect<T>(&self, db: u8, inspect: impl FnOnce(View<'_>) -> T) -> T {
         let log = CallLog::default();
         let request = crate::state::Request::new(Budget::unlimited(), UserId::NOBODY, &log);
         let execution = Execution::new(db, self.time_ms(), 0, &request);

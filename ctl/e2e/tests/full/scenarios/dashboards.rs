@@ -73,14 +73,17 @@ fn dashboards_work(binary: &str, scrape_seconds: u64) {
     until("a write succeeds after the failover", || system.ctl("call SET k v").code == 0);
     grafana.await_stat(ours, "Nodes that are down", "n2=0");
     grafana.await_stat(ours, "Failure tolerance", "=0");
-    grafana.await_stat(ours, "Gateways", "=1");
+    grafana.await_stat(ours, "Gateways serving", "=1");
     grafana.await_stat(theirs, "Nodes that are down", "none=1");
-    assert_eq!(grafana.stat(theirs, "Gateways"), "");
+    assert_eq!(grafana.stat(theirs, "Gateways serving"), "");
 
     for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
-        for target in panels::list(&panel, "targets") {
-            // This Prometheus has no alert rules.
-            if panel["title"] != "Firing alerts" {
+        for mut target in panels::list(&panel, "targets") {
+            // This Prometheus has no alert rules, and this cluster no queues.
+            if panel["title"] != "Firing alerts"
+                && !panel["title"].as_str().unwrap().starts_with("Queue")
+            {
+                target["expr"] = json!(panels::unfiltered(target["expr"].as_str().unwrap()));
                 grafana.await_data(ours, &target, &panel["title"]);
             }
         }

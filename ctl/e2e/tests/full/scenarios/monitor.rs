@@ -75,9 +75,9 @@ mod long_runs {
 
         let queries = panels::queries();
         assert!(queries.len() > 60, "only {} queries", queries.len());
-        for (panel, query) in &queries {
+        for (panel, query) in queries.iter().filter(|(panel, _)| !panel.starts_with("Queue")) {
             let what = format!("panel {panel} has data: {query}");
-            let query = panels::expanded(query, &watched.cluster);
+            let query = panels::expanded(panels::unfiltered(query), &watched.cluster);
             eventually(&what, || Some(()).filter(|()| !watched.query(&query).is_empty()));
         }
 
@@ -105,9 +105,9 @@ fn overview_shows_the_dead_node(watched: &MonitoredCluster<'_>, dead: &str) {
         labels.find(|labels| labels["alertname"] == "PaxosNodeDown")
     });
     assert_eq!(labels["node"], dead);
-    let links = property(&panel("Firing alerts"), "alertname", "links");
+    let links = property(&panel("Firing alerts"), "runbook", "links");
     let link = (links[0]["url"].as_str().unwrap())
-        .replace("${__data.fields.instance:raw}", labels["instance"].as_str().unwrap())
+        .replace("${__data.fields.runbook:raw}", labels["runbook"].as_str().unwrap())
         .replace("${__data.fields.alertname}", "PaxosNodeDown");
     let (page, anchor) = link.split_once('#').unwrap();
     let (address, path) = address_and_path(page);

@@ -182,8 +182,44 @@ function showGraph(element, graph, minutes, stepMs) {
   element.querySelector("path").setAttribute("d", steps.join(""));
   element.querySelector("svg").setAttribute("aria-label", `${graph.name} over the last ${minutes} minutes`);
   writeWithTerms(element.querySelector(".name"), capital(graph.name));
-  const texts = { now: graph.text, high: grouped(high), low: grouped(low), begin: `${minutes} min ago` };
+  const texts = { now: graph.text, high: grouped(high), low: grouped(low) };
   for (const [name, text] of Object.entries(texts)) write(element.querySelector(`.${name}`), text);
+  const ticks = [1, 0.5, 0].map((part) => clock(answered - part * minutes * MINUTE_MS).slice(0, -3));
+  fill(element.querySelector(".ticks"), ticks, () => document.createElement("span"), write);
+  element.drawn = { values, count, stepMs };
+  showCursor(element, element.cursor);
+}
+
+// Shows the time and the value of the step with this index, or nothing if it is undefined.
+function showCursor(element, index) {
+  const { values, count, stepMs } = element.drawn;
+  const step = element.cursor = index === undefined ? index : Math.max(0, Math.min(index, count - 1));
+  const value = values[step] === null ? "no leader" : values[step] === undefined ? "no data" : grouped(values[step]);
+  const text = step === undefined ? "" : `${clock(answered - step * stepMs)}: ${value}`;
+  write(element.querySelector("output"), text);
+  element.querySelector("svg").setAttribute("aria-valuetext", text);
+  const line = element.querySelector("line");
+  line.setAttribute("visibility", step === undefined ? "hidden" : "visible");
+  line.setAttribute("transform", `translate(${100 - 100 * ((step ?? 0) + 0.5) / count})`);
+}
+
+// Creates a graph whose cursor follows the mouse, a finger and the arrow keys.
+function createGraph() {
+  const element = copyOf("graph");
+  const svg = element.querySelector("svg");
+  svg.onpointermove = svg.onpointerdown = ({ clientX }) => {
+    const { right, width } = svg.getBoundingClientRect();
+    showCursor(element, Math.floor(element.drawn.count * (right - clientX) / width));
+  };
+  svg.onkeydown = (event) => {
+    const move = { ArrowLeft: 1, ArrowRight: -1, PageUp: 12, PageDown: -12 }[event.key];
+    if (!move) return;
+    event.preventDefault();
+    showCursor(element, (element.cursor ?? -move) + move);
+  };
+  // After a tap, the value stays until the graph loses the focus.
+  svg.onblur = svg.onpointerleave = ({ pointerType }) => pointerType === "touch" || showCursor(element);
+  return element;
 }
 
 function showLine(overview) {
@@ -212,7 +248,14 @@ function showLine(overview) {
   overview.nodes.forEach((node, index) => {
     at("nodes").children[index].querySelector(".dot").className = `dot ${colour(node.name)}`;
   });
-  const shown = recent.slice(0, EVENTS_SHOWN);
+  const button = at("all-events");
+  const shown = button.ariaExpanded === "true" ? recent : recent.slice(0, EVENTS_SHOWN);
+  button.hidden = recent.length <= EVENTS_SHOWN;
+  write(button, shown.length < recent.length ? `Show all ${recent.length} events` : "Show fewer events");
+  button.onclick = () => {
+    button.ariaExpanded = String(shown.length < recent.length);
+    showLine(overview);
+  };
   fill(at("events"), shown, () => copyOf("event"), (item, event) => {
     item.className = event.kind;
     write(item.querySelector("time"), clock(event.time_ms));
@@ -233,20 +276,33 @@ function show(overview) {
   fill(at("services"), overview.services, () => copyOf("service"), showService);
   showAlerts(overview);
   fill(at("nodes"), overview.nodes, () => copyOf("node"), showNode);
-  fill(at("graphs"), overview.graphs, () => copyOf("graph"), (element, graph) => {
+  fill(at("graphs"), overview.graphs, createGraph, (element, graph) => {
     showGraph(element, graph, lineMinutes(overview), overview.graph_step_ms);
   });
   showLine(overview);
+  otherNodes = overview.nodes.filter((node) => node.name !== overview.seen_from && node.http);
   at("picture").hidden = false;
 }
 
 // The time of the last successful response.
 let answered = null;
+let otherNodes = [];
 
 function showSilence(reason) {
   document.body.classList.toggle("is-old", answered !== null);
   if (answered === null) return write(at("live"), reason);
-  write(at("live"), `${reason} since ${clock(answered)}. Showing the last known state.`);
+  write(at("live"), `${reason} since ${clock(answered)}`);
+  showVerdict("unknown", "no response", `the cluster's state is unknown. What follows is from ${clock(answered)}.`);
+  at("facts").replaceChildren();
+  if (at("others").hidden) {
+    const links = otherNodes.flatMap(({ name, http }) => {
+      const link = Object.assign(document.createElement("a"), { href: `http://${http}/`, textContent: name });
+      return [link, ", "];
+    });
+    const command = Object.assign(document.createElement("code"), { textContent: "paxosctl status" });
+    at("others").replaceChildren(...links.length ? ["Open the page of ", ...links, "or run "] : ["Run "], command, ".");
+    at("others").hidden = false;
+  }
   document.title = `no response – ${at("cluster").textContent}`;
 }
 
@@ -282,6 +338,7 @@ async function poll() {
   }
   answered = Date.now();
   document.body.classList.remove("is-old");
+  at("others").hidden = true;
   show(JSON.parse(text));
   write(at("live"), "live");
   return POLL_MS;

@@ -1,6 +1,6 @@
 //! Queries that the node uses to handle a blocked `XREAD` or `XREADGROUP`.
 
-use super::layout::{Stream, corruption_error};
+use super::layout::{Group, Section, Stream, corruption_error};
 use super::reading::{StreamRead, history_start, read_start};
 use crate::commands::prelude::*;
 use crate::resp::{Command, CommandBuf};
@@ -50,6 +50,23 @@ pub(in crate::commands) fn availability(
         ));
     }
     Ok(Availability::Now(count.min(CONSUMERS_MAX)))
+}
+
+/// Returns the length of a stream. If a consumer group has unread entries, also returns a number
+/// that changes whenever the slowest group reads.
+pub(in crate::commands) fn length_and_oldest_unread(
+    view: View<'_>,
+    key: &[u8],
+) -> Outcome<(usize, Option<u64>)> {
+    let stream = Stream::open(view, key)?;
+    let groups = stream.list_by_name::<Group>(&Section::Groups.name())?;
+    let position = match groups.iter().map(|(_, group)| group.last_id).min() {
+        Some(id) => {
+            stream.entries_after(id)?.next().map(|_| id.ms().rotate_left(20) ^ id.sequence())
+        }
+        None => None,
+    };
+    Ok((stream.header()?.len, position))
 }
 
 /// Returns true if the consumer does not exist in one of the streams, or has not been seen there
