@@ -214,10 +214,7 @@ pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u
     let points = graphs::merge(histories);
     let events = timeline::merge(&statuses, &points).into_iter().map(TimelineEvent::from).collect();
     let mut facts = cluster_status.facts();
-    if let Some(load) = cluster_status.load() {
-        let is_flawless = cluster_status.failures().is_none();
-        facts.push(if is_flawless { format!("{load}, no failures") } else { load });
-    }
+    facts.extend(cluster_status.load());
     Overview {
         seen_from: configuration.name_of(own_id),
         meaning,

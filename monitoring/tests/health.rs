@@ -525,7 +525,7 @@ fn failures_at_nodes_and_at_gateways_are_reported() {
     let observed = monitoring::health::Observations { services: vec![gateway], ..samples.into() };
     let facts = monitoring::overview::overview(&observed, &[], 1).facts.join("\n");
     assert!(facts.contains("4 commands failed and 340 connections closed by gateways"), "{facts}");
-    assert!(facts.ends_with("20 commands in the last minute, p99 under 4.0 ms"), "{facts}");
+    assert!(facts.ends_with("20 commands in the last minute, p99 under 4.0ms"), "{facts}");
 }
 
 #[test]

@@ -115,10 +115,11 @@ fn status_endpoint_returns_the_published_status() {
     latest_status.store(status());
     let (_, body) = get(address, "/status");
     let read: NodeStatus = serde_json::from_str(&body).unwrap();
-    let NodeStatus { age_ms, memory_free_bytes, memory_total_bytes, .. } = read;
+    let NodeStatus { age_ms, memory_free_bytes, memory_total_bytes, last_minute, .. } = read;
     assert!(0 < memory_free_bytes && memory_free_bytes <= memory_total_bytes, "{body}");
-    let published = NodeStatus { age_ms, memory_free_bytes, memory_total_bytes, ..status() };
-    assert_eq!(read, published);
+    let published =
+        NodeStatus { age_ms, memory_free_bytes, memory_total_bytes, last_minute, ..status() };
+    assert_eq!(NodeStatus { events: Vec::new(), ..read }, published);
 }
 
 /// The HTML pages are self-contained, and their content security policy makes the browser reject

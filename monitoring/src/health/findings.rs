@@ -291,13 +291,13 @@ enum Shortage {
     NearlyFull,
 }
 
-/// Reports the nodes whose memory limit the dataset is closest to (alert PaxosStoreFull). All nodes
-/// hold the same data, so this is one problem. `rejected_ago_ms` returns the time since a write was
+/// Reports the nodes whose memory limit the dataset is near or at (alert PaxosStoreFull). All nodes
+/// hold the same data, so those with the same shortage share a problem. `rejected_ago_ms` returns the time since a write was
 /// last rejected because of a node's limit.
 pub(super) fn check_memory<'a>(
     members: impl Iterator<Item = &'a NodeStatus>,
     rejected_ago_ms: impl Fn(&NodeStatus) -> Option<u64>,
-) -> Option<Problem> {
+) -> Vec<Problem> {
     let shortage_of = |status: &NodeStatus| {
         let limit = status.store_limit_bytes;
         let percent = used_percent(limit.saturating_sub(status.store_bytes), limit)?;
@@ -308,15 +308,18 @@ pub(super) fn check_memory<'a>(
             .or((percent >= USED_PERCENT_MAX).then_some(Shortage::NearlyFull))
     };
     let mut affected = Vec::from_iter(members.filter_map(|it| Some((shortage_of(it)?, it))));
-    let (worst, lowest) =
-        *affected.iter().min_by_key(|(kind, it)| (*kind, it.store_limit_bytes))?;
-    affected.retain(|(kind, _)| *kind == worst);
+    affected.sort_by_key(|(kind, _)| *kind);
+    affected.chunk_by(|one, other| one.0 == other.0).filter_map(memory_problem).collect()
+}
+
+fn memory_problem(affected: &[(Shortage, &NodeStatus)]) -> Option<Problem> {
+    let (kind, lowest) = *affected.iter().min_by_key(|(_, status)| status.store_limit_bytes)?;
     let names = Vec::from_iter(affected.iter().map(|(_, status)| &*status.name)).join(", ");
     let (has, up) = match affected.len() {
         1 => ("has", format!("up -n {names}")),
         _ => ("have", "up".to_owned()),
     };
-    let what = match worst {
+    let what = match kind {
         Shortage::Full => format!("writes are rejected: {names} {has} no memory for more data"),
         Shortage::RejectedAgoMs(ms) => {
             format!("a write was rejected {} ago: {names} had no memory for it", duration(ms))
@@ -324,7 +327,7 @@ pub(super) fn check_memory<'a>(
         Shortage::NearlyFull => format!("{names} will soon run out of memory for data"),
     };
     let severity =
-        if worst == Shortage::NearlyFull { Severity::Warning } else { Severity::RejectsWrites };
+        if kind == Shortage::NearlyFull { Severity::Warning } else { Severity::RejectsWrites };
     let (bytes, limit) = (size(lowest.store_bytes), size(lowest.store_limit_bytes));
     Some(Problem::new(severity, format!("{what} ({bytes} of data, limit {limit})")).advise(message!(
         Command::from(Verb::DebugMemory),

@@ -102,14 +102,15 @@ impl ClusterStatus {
         ]
     }
 
-    /// Returns the number of commands in the last minute, and their latency.
+    /// Returns the number of commands that reached a node in the last minute, and their latency.
     pub fn load(&self) -> Option<String> {
-        let Traffic { commands, p99_us, .. } = self.last_minute?;
+        let Traffic { commands, failed, p99_us } = self.last_minute?;
         let count = format!("{} in the last minute", pluralize(commands as usize, "command"));
+        let none_failed = if failed == 0 { ", none failed" } else { "" };
         Some(match p99_us {
             _ if commands == 0 => count,
-            Traffic::P99_US_MAX.. => format!("{count}, p99 above 8 s"),
-            _ => format!("{count}, p99 under {}", millis(p99_us)),
+            Traffic::P99_US_MAX.. => format!("{count}, p99 above 8s{none_failed}"),
+            _ => format!("{count}, p99 under {}{none_failed}", millis(p99_us)),
         })
     }
 

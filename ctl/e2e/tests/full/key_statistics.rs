@@ -75,7 +75,8 @@ async fn command_metrics_add_up_across_nodes_and_survive_a_reset() {
 
 #[tokio::test]
 async fn load_and_errors_are_charged_to_their_user() {
-    let batch = User { name: "batch", password: &APP.password[1..], ..APP };
+    const BATCH: &str = "fedcba9876543210fedcba9876543210fedcba9876543210fedcba9876543210";
+    let batch = User { name: "batch", password: BATCH, ..APP };
     let cluster = start_with_users(1, &[APP, batch]).await;
     let node = &cluster.nodes[0].listen;
     let of = async |name: &str, user: &str| {
@@ -84,7 +85,7 @@ async fn load_and_errors_are_charged_to_their_user() {
     until("an idle user has series", async || of("errors", "batch").await == Some(0.0)).await;
     let script = "EVAL \"for i = 1, 300000 do end redis.call('set', 'k', 'v')\" 0";
     for (user, password, lines) in [
-        ("batch", &APP.password[1..], format!("{script}\r\n").repeat(3)),
+        ("batch", BATCH, format!("{script}\r\n").repeat(3)),
         ("app", APP.password, "GET k\r\nINCR k\r\nNOSUCH\r\n".to_owned()),
     ] {
         let mut stream = std::net::TcpStream::connect(node.client).unwrap();

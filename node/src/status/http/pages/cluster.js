@@ -252,10 +252,6 @@ function showLine(overview) {
   const shown = button.ariaExpanded === "true" ? recent : recent.slice(0, EVENTS_SHOWN);
   button.hidden = recent.length <= EVENTS_SHOWN;
   write(button, shown.length < recent.length ? `Show all ${recent.length} events` : "Show fewer events");
-  button.onclick = () => {
-    button.ariaExpanded = String(shown.length < recent.length);
-    showLine(overview);
-  };
   fill(at("events"), shown, () => copyOf("event"), (item, event) => {
     item.className = event.kind;
     write(item.querySelector("time"), clock(event.time_ms));
@@ -264,7 +260,16 @@ function showLine(overview) {
   });
 }
 
+at("all-events").addEventListener("click", ({ target }) => {
+  target.ariaExpanded = String(target.ariaExpanded !== "true");
+  showLine(latest);
+});
+
+// The last response.
+let latest = null;
+
 function show(overview) {
+  latest = overview;
   meanings = new Map(overview.terms.map(({ word, meaning }) => [word, meaning]));
   const word = overview.blind_spot ? `nodes healthy, ${overview.blind_spot}` : overview.verdict;
   document.title = `${word} – ${overview.cluster}`;
@@ -280,13 +285,11 @@ function show(overview) {
     showGraph(element, graph, lineMinutes(overview), overview.graph_step_ms);
   });
   showLine(overview);
-  otherNodes = overview.nodes.filter((node) => node.name !== overview.seen_from && node.http);
   at("picture").hidden = false;
 }
 
 // The time of the last successful response.
 let answered = null;
-let otherNodes = [];
 
 function showSilence(reason) {
   document.body.classList.toggle("is-old", answered !== null);
@@ -295,7 +298,8 @@ function showSilence(reason) {
   showVerdict("unknown", "no response", `the cluster's state is unknown. What follows is from ${clock(answered)}.`);
   at("facts").replaceChildren();
   if (at("others").hidden) {
-    const links = otherNodes.flatMap(({ name, http }) => {
+    const others = latest.nodes.filter(({ name, http }) => name !== latest.seen_from && http);
+    const links = others.flatMap(({ name, http }) => {
       const link = Object.assign(document.createElement("a"), { href: `http://${http}/`, textContent: name });
       return [link, ", "];
     });
