@@ -75,9 +75,11 @@ impl Recorder {
         self.points.iter().copied().collect()
     }
 
-    /// Adds the result of a [`merge`], for the time before this node started.
-    pub fn adopt(&mut self, merged: Vec<Point>) {
-        self.points = merge(&[self.points(), merged]).into();
+    /// Takes the time before this node started from the longest of the `histories`. Merging them
+    /// would shorten each gap with every restart, because their intervals are not aligned.
+    pub fn adopt(&mut self, histories: Vec<Vec<Point>>) {
+        let longest = histories.into_iter().max_by_key(Vec::len).unwrap_or_default();
+        self.points.extend(longest.into_iter().take(POINTS_MAX).skip(self.points.len()));
     }
 
     /// Adds an empty point for each [`STEP_MS`] interval that has started since the last call, and

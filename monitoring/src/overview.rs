@@ -212,7 +212,7 @@ pub fn overview(observations: &Observations, histories: &[Vec<Point>], own_id: u
         meaning += " This node cannot check everything, but `paxosctl status` can.";
     }
     let points = graphs::merge(histories);
-    let events = timeline::merge(&statuses, &points).into_iter().map(TimelineEvent::from).collect();
+    let events = timeline::merge(&statuses).into_iter().map(TimelineEvent::from).collect();
     let mut facts = cluster_status.facts();
     facts.extend(cluster_status.load());
     Overview {

@@ -1,18 +1,18 @@
 //! The events of the last hour. Each node compares its latest status with the previous one and
-//! records what changed ([`History`]). [`merge`] combines the events of all nodes. A node that starts
-//! adopts that result, so the hour is lost only if all nodes are down at once.
+//! records what changed ([`History`]). [`merge`] combines the events of all nodes. After each change,
+//! a node adopts that result, so that the events outlive the node that saw them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use api::status::{Event, EventKind, NodeStatus, leader};
-
-use crate::graphs::{Point, STEP_MS};
+use api::status::{Event, EventKind, NodeStatus};
 
 const WINDOW_MS: u64 = 3_600_000;
 /// Maximum number of events that a node keeps. They are included in its `/status` response.
 const EVENTS_MAX: usize = 200;
 /// Nodes notice a lost connection at most this far apart.
 const SAME_FAULT_MS: u64 = 5_000;
+/// A node that has its old leader back this soon was only late with its heartbeats.
+const HICCUP_MS: u64 = 2_000;
 /// Two reports of one start differ by at most the time that it takes to read the nodes.
 const SAME_START_MS: u64 = 2_000;
 
@@ -38,7 +38,7 @@ impl History {
         self.earlier_leader = None;
         for PastEvent { ago_ms, event } in merged {
             self.events
-                .push_front(Event { time_ms: status.time_ms.saturating_sub(ago_ms), ..event });
+                .push_front(Event { time_ms: now_ms(status).saturating_sub(ago_ms), ..event });
         }
         self.forget_old_events(status.time_ms);
     }
@@ -73,16 +73,18 @@ impl History {
         self.previous = Some(status);
     }
 
-    /// Records an event if the leader's ballot differs from the last recorded one.
+    /// Records an event if the node has a leader again, or one with another ballot.
     fn observe_leader(&mut self, status: &NodeStatus) {
         // Skip a status whose ballot is not the leader's: a node can promise a higher ballot while
         // it still follows the leader of a lower one.
         let Some(leader) = status.leader.filter(|id| *id == status.ballot.node) else { return };
         let ballot = status.ballot.to_string();
         let mut known_events = self.earlier_leader.iter().chain(&self.events);
-        let last_election = known_events.rfind(|event| event.kind == EventKind::Leads);
-        if last_election.is_none_or(|event| event.detail != ballot) {
+        let last =
+            known_events.rfind(|it| matches!(it.kind, EventKind::Leads | EventKind::NoLeader));
+        if last.is_none_or(|event| event.detail != ballot) {
             let since_ms = status.time_ms.saturating_sub(status.leader_for_ms.unwrap_or(0));
+            let since_ms = since_ms.max(last.map_or(0, |event| event.time_ms + 1));
             let name = status.configuration.name_of(leader);
             self.record(since_ms, EventKind::Leads, &name, &ballot);
         }
@@ -114,9 +116,8 @@ pub struct PastEvent {
     pub event: Event,
 }
 
-/// Combines all readable nodes' events into one timeline, newest first. `points` are the merged
-/// graphs, which show when any node had a leader.
-pub fn merge(statuses: &[&NodeStatus], points: &[Point]) -> Vec<PastEvent> {
+/// Combines all readable nodes' events into one timeline, newest first.
+pub fn merge(statuses: &[&NodeStatus]) -> Vec<PastEvent> {
     let mut reports: Vec<(&str, PastEvent)> = Vec::new();
     for status in statuses {
         let started = (status.starts > 0 && status.uptime_ms <= WINDOW_MS).then(|| Event {
@@ -126,31 +127,23 @@ pub fn merge(statuses: &[&NodeStatus], points: &[Point]) -> Vec<PastEvent> {
             detail: String::new(),
         });
         for event in started.into_iter().chain(status.events.iter().cloned()) {
-            let ago_ms = status.time_ms.saturating_sub(event.time_ms);
+            let ago_ms = now_ms(status).saturating_sub(event.time_ms);
             reports.push((&status.name, PastEvent { ago_ms, event }));
         }
     }
     // Several nodes report the same event. The earliest report is closest to the truth.
     reports.sort_by_key(|(_, past)| std::cmp::Reverse(past.ago_ms));
     let mut ballots = BTreeSet::new();
-    reports.retain(|(_, it)| {
-        it.event.kind != EventKind::Leads || ballots.insert(it.event.detail.clone())
-    });
-
-    let has_leader = leader(statuses.iter().copied()).is_some();
     let (mut disconnected, mut without_writes) = (BTreeSet::new(), BTreeSet::new());
     let (mut started_ago_ms, mut is_in_outage) = (BTreeMap::new(), false);
     let mut merged = Vec::new();
     for (reporter, past @ PastEvent { ago_ms, event }) in &reports {
         let node = event.node.as_str();
         let is_new = match event.kind {
-            EventKind::Leads => {
-                is_in_outage = false;
-                true
-            }
+            // A leader that was frozen can end an outage without an election.
+            EventKind::Leads => std::mem::take(&mut is_in_outage) | ballots.insert(&event.detail),
             EventKind::NoLeader => {
-                was_outage(*ago_ms, &reports, points, has_leader)
-                    && !std::mem::replace(&mut is_in_outage, true)
+                was_outage(past, &ballots, &reports) && !std::mem::replace(&mut is_in_outage, true)
             }
             // A node that is cut off reports all the others, but more nodes report that one.
             EventKind::Disconnected => {
@@ -179,23 +172,33 @@ fn witnesses(node: &str, ago_ms: u64, reports: &[(&str, PastEvent)]) -> usize {
     reports.iter().filter(|(reporter, it)| *reporter != node && is_loss(it) && is_near(it)).count()
 }
 
-/// Returns whether the whole cluster lost its leader when a node did. That is so if an election
-/// followed soon, or if no node had a leader a little later. The margins cover the fact that the
-/// nodes' points are not aligned.
+/// Returns whether the whole cluster lost its leader when a node reported `loss`. That is not so if
+/// another node saw that one leave or return, and kept its leader. `ballots` are those before.
 fn was_outage(
-    ago_ms: u64,
+    loss: &PastEvent,
+    ballots: &BTreeSet<&String>,
     reports: &[(&str, PastEvent)],
-    points: &[Point],
-    has_leader: bool,
 ) -> bool {
-    let soon = ago_ms.saturating_sub(5 * STEP_MS)..=ago_ms;
-    let is_election =
-        |it: &PastEvent| it.event.kind == EventKind::Leads && soon.contains(&it.ago_ms);
-    reports.iter().any(|(_, past)| is_election(past))
-        || match (ago_ms / STEP_MS).checked_sub(3) {
-            Some(index) => points.get(index as usize).is_none_or(|it| it.chosen_slot.is_none()),
-            None => !has_leader,
-        }
+    let within = |ms, kind| {
+        let is_near = move |it: &PastEvent| it.ago_ms.abs_diff(loss.ago_ms) <= ms;
+        reports.iter().filter(move |(_, it)| it.event.kind == kind && is_near(it))
+    };
+    let leads_after = |ms| within(ms, EventKind::Leads).filter(|(_, it)| it.ago_ms <= loss.ago_ms);
+    if leads_after(SAME_FAULT_MS).any(|(_, it)| !ballots.contains(&it.event.detail)) {
+        return true;
+    }
+    let near = |kind| within(SAME_FAULT_MS, kind);
+    let is_witness = |(reporter, it): &(&str, PastEvent)| {
+        it.event.node == loss.event.node
+            && near(EventKind::NoLeader).all(|(other, _)| other != reporter)
+    };
+    leads_after(HICCUP_MS).next().is_none()
+        && !near(EventKind::Disconnected).chain(near(EventKind::Reconnected)).any(is_witness)
+}
+
+/// Returns the time at which the status was requested, by its node's clock.
+fn now_ms(status: &NodeStatus) -> u64 {
+    status.time_ms.saturating_add(status.age_ms)
 }
 
 #[cfg(test)]
@@ -259,7 +262,7 @@ mod tests {
             seen_by([at(0, 2, 1, 1), without(at(50, 2, 2, 2), 1), without(at(60, 2, 2, 2), 1)]);
         let n3 =
             seen_by([at(20, 3, 1, 1), without(at(50, 3, 2, 2), 1), without(at(60, 3, 2, 2), 1)]);
-        let merged = merge(&[&n3, &n2], &[]);
+        let merged = merge(&[&n3, &n2]);
         use EventKind::{Disconnected, Leads};
         assert_eq!(
             summarize(&merged),
@@ -272,7 +275,7 @@ mod tests {
         let leaderless = |second, id| NodeStatus { leader: None, ..at(second, id, 1, 1) };
         let [n2, n3] =
             [2, 3].map(|id| seen_by([at(0, id, 1, 1), leaderless(20, id), at(30, id, 2, 2)]));
-        let merged = merge(&[&n2, &n3], &[]);
+        let merged = merge(&[&n2, &n3]);
         use EventKind::{Leads, NoLeader};
         assert_eq!(summarize(&merged), [(0, Leads, "n2"), (10, NoLeader, "n2"), (30, Leads, "n1")]);
     }
@@ -280,7 +283,7 @@ mod tests {
     #[test]
     fn isolated_node_reports_its_own_connections() {
         let n3 = seen_by([at(0, 3, 1, 1), without(without(at(5, 3, 1, 1), 1), 2), at(9, 3, 1, 1)]);
-        let merged = merge(&[&n3], &[]);
+        let merged = merge(&[&n3]);
         use EventKind::{Disconnected, Leads, Reconnected};
         assert_eq!(
             summarize(&merged),
@@ -300,21 +303,12 @@ mod tests {
         NodeStatus { role: Role::Follower, leader: None, peers, ..status }
     }
 
-    /// Returns the points up to `now`, with a gap during the seconds of `outage`.
-    fn points(now: u64, outage: std::ops::Range<u64>) -> Vec<Point> {
-        let point = |second| Point {
-            chosen_slot: (!outage.contains(&second)).then_some(1),
-            ..Point::default()
-        };
-        (0..=now).rev().step_by(5).map(point).collect()
-    }
-
     /// Returns the status of a node that has started and then adopted the events of `peers`.
-    fn restarted(status: NodeStatus, peers: &[&NodeStatus], points: &[Point]) -> NodeStatus {
+    fn restarted(status: NodeStatus, peers: &[&NodeStatus]) -> NodeStatus {
         let mut history = History::default();
         history.observe(status.clone());
         let own = NodeStatus { events: history.events(), starts: 2, ..status };
-        history.adopt(merge(&[peers, &[&own]].concat(), points), &own);
+        history.adopt(merge(&[peers, &[&own]].concat()), &own);
         NodeStatus { events: history.events(), ..own }
     }
 
@@ -322,12 +316,12 @@ mod tests {
     fn outage_stays_visible_whichever_node_leads_after_it_and_through_a_rolling_restart() {
         use EventKind::{Disconnected, Leads, NoLeader};
         for (end, leader) in [(103, 1), (103, 3), (300, 1), (300, 2)] {
-            let (points, now) = (points(400, 100..end), |id| at(400, id, leader, 2));
+            let now = |id| at(400, id, leader, 2);
             let survivor =
                 [at(0, 3, 1, 1), leaderless(at(100, 3, 1, 1)), at(end, 3, leader, 2), now(3)];
             let mut nodes = [seen_by([now(1)]), seen_by([now(2)]), seen_by(survivor)];
             let check = |nodes: &[NodeStatus; 3]| {
-                let merged = merge(&nodes.each_ref(), &points);
+                let merged = merge(&nodes.each_ref());
                 let mut shown = summarize(&merged);
                 shown.retain(|(_, kind, _)| [Leads, NoLeader, Disconnected].contains(kind));
                 let name = format!("n{leader}");
@@ -339,10 +333,24 @@ mod tests {
             check(&nodes);
             for index in [0, 1, 2, 0] {
                 let peers = [1, 2].map(|offset| &nodes[(index + offset) % 3]);
-                nodes[index] = restarted(now(index as u32 + 1), &peers, &points);
+                nodes[index] = restarted(now(index as u32 + 1), &peers);
                 check(&nodes);
             }
         }
+    }
+
+    #[test]
+    fn outages_that_end_without_an_election_have_an_end() {
+        use EventKind::{Leads, NoLeader};
+        let led = |second, id| at(second, id, 1, 1);
+        let frozen = |id| seen_by([led(0, id), led(90, id)]);
+        let alone = |second| leaderless(led(second, 3));
+        let n3 = seen_by([led(0, 3), alone(10), led(18, 3), alone(40), led(80, 3), led(90, 3)]);
+        let merged = merge(&[&frozen(1), &frozen(2), &n3]);
+        let mut shown = summarize(&merged);
+        shown.retain(|(_, kind, _)| [Leads, NoLeader].contains(kind));
+        let ages = Vec::from_iter(shown.iter().map(|(age, kind, _)| (*age, *kind)));
+        assert_eq!(ages, [(10, Leads), (50, NoLeader), (72, Leads), (80, NoLeader), (90, Leads)]);
     }
 
     #[test]
@@ -365,7 +373,7 @@ mod tests {
                 at(now, 3, 1, 1),
             ]);
             assert_eq!(
-                summarize(&merge(&[&n1, &n2, &n3], &points(now, 0..0))),
+                summarize(&merge(&[&n1, &n2, &n3])),
                 [
                     (now - end, Reconnected, "n3"),
                     (now - 101, Disconnected, "n3"),
@@ -382,7 +390,7 @@ mod tests {
         assert!(n3.events.len() <= EVENTS_MAX + 1, "{}", n3.events.len());
         let later = [at(9_000, 3, 2, 2), at(10_000, 3, 2, 2)];
         let n3 = seen_by((0..=1_000).map(full).chain(later));
-        let merged = merge(&[&n3], &[]);
+        let merged = merge(&[&n3]);
         use EventKind::Leads;
         assert_eq!(summarize(&merged), [(1_000, Leads, "n2"), (10_000, Leads, "n1")]);
     }

@@ -303,9 +303,9 @@ impl Data {
         self.blocking.blocked_count()
     }
 
-    pub fn update_queues(&self, queues: &mut QueueWatch, now: Now) {
+    pub fn update_queues(&mut self, queues: &mut QueueWatch, now: Now) {
         if !self.has_dropped_store {
-            queues.update(&self.store, self.blocking.summary(), now.mono_us / 1_000);
+            queues.update(&mut self.store, self.blocking.summary(), now.mono_us / 1_000);
         }
     }
 

@@ -165,35 +165,31 @@ impl Merger {
         }
         let mut dashboard = serde_json::from_str(&resolve_placeholders(text, &dashboard))
             .map_err(|error| format!("it has a placeholder outside a string: {error}"))?;
-        use_our_data_sources(&mut dashboard)?;
+        use_our_data_sources(&mut dashboard);
         self.files.dashboards.push(dashboard.to_string());
         Ok(())
     }
 }
 
-/// Replaces each reference to a Prometheus of another Grafana. Fails for any other kind of data
-/// source, because its panels would stay empty.
-fn use_our_data_sources(value: &mut Value) -> Result<(), String> {
+/// Replaces each reference to a Prometheus of another Grafana, whose panels would stay empty. Old
+/// dashboards refer to a data source by its name, and do not state its kind.
+fn use_our_data_sources(value: &mut Value) {
     if let Some(source) = value.get_mut("datasource")
         && let Some(name) = source["uid"].as_str().or(source.as_str())
+        && source["type"].as_str().is_none_or(|kind| kind == "prometheus")
     {
-        let ours = [DATA_SOURCE_UID, SLOW_DATA_SOURCE_UID, "Prometheus", "Prometheus (1m)"];
-        let is_built_in = ["", "default", "grafana", "__expr__", "-100"].contains(&name)
-            || name.starts_with("-- ");
-        match source["type"].as_str().unwrap_or("prometheus") {
-            _ if is_built_in || ours.contains(&name) || name.starts_with(['$', '[']) => {}
-            "prometheus" => *source = json!({ "type": "prometheus", "uid": SLOW_DATA_SOURCE_UID }),
-            kind => {
-                return Err(format!(
-                    "it needs a {kind} data source, but the monitor has only Prometheus"
-                ));
-            }
+        let is_ours =
+            [DATA_SOURCE_UID, SLOW_DATA_SOURCE_UID].contains(&name) || *source == "Prometheus";
+        let is_built_in = ["", "default", "grafana", "__expr__"].contains(&name);
+        // Variables start with `$` or `[[`, and Grafana's other built-in sources with `-`.
+        if !is_ours && !is_built_in && !name.starts_with(['$', '[', '-']) {
+            *source = json!({ "type": "prometheus", "uid": SLOW_DATA_SOURCE_UID });
         }
     }
     match value {
-        Value::Array(items) => items.iter_mut().try_for_each(use_our_data_sources),
-        Value::Object(fields) => fields.values_mut().try_for_each(use_our_data_sources),
-        _ => Ok(()),
+        Value::Array(items) => items.iter_mut().for_each(use_our_data_sources),
+        Value::Object(fields) => fields.values_mut().for_each(use_our_data_sources),
+        _ => {}
     }
 }
 
@@ -279,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn data_source_of_another_grafana_is_replaced_or_rejected() {
+    fn data_source_of_another_grafana_is_replaced() {
         let converted = |source: &Value| {
             let panels = json!([{ "panels": [{ "targets": [{ "datasource": source }] }] }]);
             let text = json!({ "title": "a", "panels": panels }).to_string();
@@ -294,12 +290,11 @@ mod tests {
             json!({ "type": "prometheus", "uid": "${source}" }),
             json!({ "type": "prometheus", "uid": DATA_SOURCE_UID }),
             json!({ "type": "grafana", "uid": "-- Grafana --" }),
+            json!({ "type": "loki", "uid": "x" }),
             json!(null),
         ] {
             assert_eq!(converted(&kept).unwrap(), kept);
         }
-        let error = converted(&json!({ "type": "loki", "uid": "x" })).unwrap_err().to_string();
-        assert!(error.contains("needs a loki data source"), "{error}");
     }
 
     #[test]

@@ -184,6 +184,9 @@ pub struct Store {
     expired_count: u64,
     /// Like `expired_count`, for hash fields.
     expired_field_count: u64,
+    /// For each queue that the metrics watch, whether a client has taken an element since they last
+    /// looked. Not part of the replicated state.
+    pub(crate) consumed_queues: std::collections::BTreeMap<crate::KeyId, bool>,
     events: Events,
     long_writes: LongWrites,
     sessions: Sessions,

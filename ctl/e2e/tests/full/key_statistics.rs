@@ -104,7 +104,8 @@ async fn queues_report_their_length_their_consumers_and_a_backlog_that_nobody_ta
     let client = &mut Client::new(cluster.target(), 0);
     for line in [
         "RPUSH q:list a b c",
-        "RPUSH q:busy 1 2",
+        "RPUSH q:busy same same",
+        "ZADD q:urgent 0 a",
         "ZADD q:zset 1 a 2 b",
         "XADD q:stream 1-0 a b",
         "XGROUP CREATE q:stream workers 0",
@@ -143,8 +144,9 @@ async fn queues_report_their_length_their_consumers_and_a_backlog_that_nobody_ta
     until("the backlogs have waited", async || {
         job += 1;
         for line in [
-            "RPUSH q:list N",
-            "ZADD q:zset N N",
+            "EVAL redis.call('rpush','q:list',N)redis.call('ltrim','q:list',-3,-1) 0",
+            "EVAL redis.call('zadd','q:urgent',9,9)redis.call('zpopmax','q:urgent') 0",
+            "ZADD q:zset -N N",
             "XADD q:stream N-0 a b",
             "LMOVE q:busy q:busy LEFT RIGHT",
         ] {
@@ -158,6 +160,7 @@ async fn queues_report_their_length_their_consumers_and_a_backlog_that_nobody_ta
         have_waited && of("unconsumed_seconds", "busy").await == Some(0.0)
     })
     .await;
+    assert!(of("unconsumed_seconds", "urgent").await < Some(3.0));
     assert_eq!(of("unconsumed_seconds", "log").await, Some(0.0), "a stream without a group");
     for line in ["DEL q:list", "DEL q:zset", "XREADGROUP GROUP workers w STREAMS q:stream >"] {
         send(client, line).await;

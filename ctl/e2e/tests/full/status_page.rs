@@ -4,7 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use crate::skipped;
-use e2e::local_cluster::{TIMEOUT, start, status_of};
+use api::status::EventKind;
+use e2e::local_cluster::{TIMEOUT, TestCluster, start, status_of};
 use monitoring::graphs::Point;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -148,9 +149,9 @@ async fn page_reports_an_outage_and_still_shows_it_after_a_rolling_restart() {
     let first_silent = format!("Check n{} (", leader.min(third));
     browser.until_shown(&["Unavailable", &first_silent, "no leader"]).await;
     assert!(!browser.text().contains("member remove"), "{}", browser.text());
+    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
     for id in [leader, third] {
-        cluster.node(id).kill();
-        cluster.node(id).start().unwrap();
+        cluster.node(id).resume();
     }
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     browser.until_shown(&["Healthy"]).await;
@@ -159,19 +160,23 @@ async fn page_reports_an_outage_and_still_shows_it_after_a_rolling_restart() {
     browser.evaluate("document.getElementById('all-events').click()");
     let outage_time = browser.evaluate(script);
     assert!(outage_time.is_string(), "{}", browser.text());
-    let oldest_ms = async |cluster: &e2e::local_cluster::TestCluster, id| {
-        status_of(cluster, id).await.events.iter().map(|event| event.time_ms).min()
+    // Only one node saw the outage, and that one restarts first.
+    let lost = status_of(&cluster, own).await.events;
+    let lost_ms = lost.iter().find(|it| it.kind == EventKind::NoLeader).unwrap().time_ms;
+    let knows_outage = async |cluster: &TestCluster, id| {
+        let events = status_of(cluster, id).await.events;
+        events
+            .iter()
+            .any(|it| it.kind == EventKind::NoLeader && it.time_ms.abs_diff(lost_ms) < 2_000)
     };
-    let first_ms = oldest_ms(&cluster, own).await.unwrap();
-    for id in [leader, third, own] {
+    until("a frozen node learns of the outage", async || knows_outage(&cluster, third).await).await;
+    for id in [own, leader, third] {
         cluster.node(id).terminate();
         until("the node has stopped", async || cluster.node(id).has_exited()).await;
         cluster.node(id).start().unwrap();
         cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
-        until("the node has taken over the events", async || {
-            oldest_ms(&cluster, id).await.is_some_and(|time_ms| time_ms < first_ms + 1_000)
-        })
-        .await;
+        until("the node has taken over the events", async || knows_outage(&cluster, id).await)
+            .await;
     }
     browser.until_shown(&["Healthy"]).await;
     let count =

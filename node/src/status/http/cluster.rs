@@ -12,7 +12,7 @@ use monitoring::health::Observations;
 use monitoring::last_minute::LastMinute;
 use monitoring::sample::{Failure, Reading, Sample, ServiceSample, Target, Via};
 use monitoring::scrape::{self, Deadlines};
-use monitoring::{graphs, http, overview, timeline};
+use monitoring::{http, overview, timeline};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -28,8 +28,6 @@ const SERVICE_CONNECTIONS_MAX: usize = 16;
 /// How often the node compares its status with the previous one, to build the history of the last
 /// hour.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a starting node tries to read the history of all its peers.
-const ADOPTION_ATTEMPTS: usize = 3;
 
 impl Endpoints {
     /// Returns this node's latest status, adding the fields that the event loop does not set.
@@ -86,29 +84,41 @@ impl Endpoints {
         }
     }
 
-    /// Takes over the events and graphs from before this node started, once a peer is connected.
+    /// Takes over the peers' events and graphs whenever this node may have missed some: after its
+    /// start, after it was frozen, and when the leader or a connection has changed.
     pub(super) async fn adopt_history(self: Arc<Self>) {
-        for _ in 0..ADOPTION_ATTEMPTS {
-            let status = loop {
-                tokio::time::sleep(OBSERVE_INTERVAL).await;
-                match self.latest_status.newest() {
-                    Ok(status) if status.peers.iter().any(|peer| peer.connected) => break status,
-                    _ => {}
-                }
-            };
-            let samples = self.scrape_members(&status).await;
-            let points = graphs::merge(&self.histories(&samples, status.id).await);
-            let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
-            let mut statuses = Vec::from_iter(readings.map(|reading| &reading.status));
-            statuses.retain(|it| it.cluster_uuid == status.cluster_uuid);
-            let Some(own) = statuses.iter().find(|it| it.id == status.id) else { continue };
-            let events = timeline::merge(&statuses, &points);
-            self.history.lock().expect("lock is not poisoned").adopt(events, own);
-            self.graphs.lock().expect("lock is not poisoned").adopt(points);
-            if statuses.len() == samples.len() {
-                return;
+        let (mut adopted_in, mut was_late) = (None, false);
+        loop {
+            let began = Instant::now();
+            tokio::time::sleep(OBSERVE_INTERVAL).await;
+            let was_frozen =
+                std::mem::replace(&mut was_late, began.elapsed() > 4 * OBSERVE_INTERVAL);
+            let Ok(status) = self.latest_status.newest() else { continue };
+            let connected = status.peers.iter().filter(|peer| peer.connected).map(|peer| peer.id);
+            let situation = (status.leader, Vec::from_iter(connected));
+            if situation.1.is_empty() {
+                adopted_in = None;
+            } else if adopted_in.replace(situation.clone()) != Some(situation) || was_frozen {
+                // Give all nodes the time to record the change.
+                tokio::time::sleep(2 * OBSERVE_INTERVAL).await;
+                self.adopt_from_peers(&status).await;
             }
         }
+    }
+
+    async fn adopt_from_peers(&self, status: &NodeStatus) {
+        let samples = self.scrape_members(status).await;
+        let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
+        let mut statuses = Vec::from_iter(readings.map(|reading| &reading.status));
+        statuses.retain(|it| it.cluster_uuid == status.cluster_uuid);
+        if let Some(own) = statuses.iter().find(|it| it.id == status.id) {
+            self.history
+                .lock()
+                .expect("lock is not poisoned")
+                .adopt(timeline::merge(&statuses), own);
+        }
+        let histories = self.histories(&samples, status.id).await;
+        self.graphs.lock().expect("lock is not poisoned").adopt(histories);
     }
 
     pub(super) fn own_points(&self) -> Vec<Point> {

@@ -75,6 +75,9 @@ impl Metrics {
             current.insert((db, name));
         }
         let mut exported = self.exported.lock().expect("lock is not poisoned");
+        if watch.is_full() && exported.queues.len() < current.len() {
+            tracing::warn!("too many keys match `queues`, so the metrics leave out further ones");
+        }
         for (db, name) in exported.queues.difference(&current) {
             gauges.iter().for_each(|gauge| self.exposition.remove_gauge(gauge, &[db, name]));
         }

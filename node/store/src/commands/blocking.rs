@@ -183,7 +183,7 @@ impl Store {
     }
 }
 
-fn item_count(collection: Collection<'_>) -> usize {
+pub(super) fn item_count(collection: Collection<'_>) -> usize {
     match collection.kind() {
         Kind::List => super::list::chunks::List::of(collection).len(),
         _ => collection.len(),

@@ -1,13 +1,10 @@
 //! Watches the lists, sorted sets and streams whose names match the operator's patterns, for the
-//! metrics. Writes pay nothing for this: a slow scan finds the queues, and each is then looked up by
-//! its name. None of this is replicated state.
+//! metrics. A slow scan finds the queues, and each is then looked up by its name, so writes need not
+//! match any pattern. None of this is replicated state.
 
 use std::collections::BTreeMap;
 
-use xxhash_rust::xxh3::xxh3_64;
-
-use super::blocking::BlockingCall;
-use super::list::chunks::List;
+use super::blocking::{BlockingCall, item_count};
 use super::prelude::*;
 use super::stream::waiting;
 use crate::keyspace::{DATABASES, KeyId, Value};
@@ -21,14 +18,12 @@ const NAME_BYTES_MAX: usize = 200;
 /// would let queues with one-time names create series without bound.
 const IDLE_MS_MAX: u64 = 24 * 3_600_000;
 /// The same, while [`QUEUES_MAX`] is reached.
-const IDLE_MS_MAX_WHEN_FULL: u64 = 3_600_000;
+const IDLE_MS_MAX_WHEN_FULL: u64 = 300_000;
 /// The scan reads a million keys a minute.
 const KEYS_PER_MS: u64 = 17;
 const KEYS_PER_UPDATE_MAX: u64 = 20_000;
 /// Limits the work to match one name against one pattern.
 const MATCH_STEPS_MAX: usize = 4_096;
-/// An element is recognized by this many of its bytes.
-const ELEMENT_BYTES_MAX: usize = 4_096;
 
 #[derive(Default)]
 pub struct QueueWatch {
@@ -51,14 +46,13 @@ pub struct Queue {
     idle_ms: u64,
 }
 
-/// What changes when a consumer takes an element, even while producers keep the length the same.
+/// What shows that a consumer has been at work, apart from the pops that the store notes.
 #[derive(Clone, Copy)]
-struct Backlog {
-    /// 0 for a stream, which gets shorter by trimming and not by reading.
-    length: usize,
-    /// Identifies the elements that a consumer could take next: those at both ends of a list.
-    /// Producers replace only one of them.
-    next: [u64; 2],
+enum Backlog {
+    /// The length of a list or a sorted set.
+    Length(usize),
+    /// The position of a stream's slowest consumer group.
+    Position(u64),
 }
 
 impl QueueWatch {
@@ -68,6 +62,11 @@ impl QueueWatch {
 
     pub fn is_enabled(&self) -> bool {
         !self.patterns.is_empty()
+    }
+
+    /// Whether further queues are left out.
+    pub fn is_full(&self) -> bool {
+        self.queues.len() == QUEUES_MAX
     }
 
     /// Returns the database, the name and the state of each queue.
@@ -80,7 +79,7 @@ impl QueueWatch {
     /// scan would miss those keys, because they do not exist while consumers keep up.
     pub fn update<'a>(
         &mut self,
-        store: &Store,
+        store: &mut Store,
         blocked: impl Iterator<Item = (BlockingCall<'a>, usize, usize)>,
         now_ms: u64,
     ) {
@@ -94,16 +93,21 @@ impl QueueWatch {
         }
         self.continue_scan(store, (elapsed_ms * KEYS_PER_MS).min(KEYS_PER_UPDATE_MAX) as usize);
 
-        let is_full = self.queues.len() == QUEUES_MAX;
-        let idle_ms_max = if is_full { IDLE_MS_MAX_WHEN_FULL } else { IDLE_MS_MAX };
+        let consumed = std::mem::take(&mut store.consumed_queues);
+        let idle_ms_max = if self.is_full() { IDLE_MS_MAX_WHEN_FULL } else { IDLE_MS_MAX };
         self.queues.retain(|(db, key), queue| {
             let (length, backlog) =
                 store.inspect(*db, |view| measure(view, key)).unwrap_or_default();
-            let is_unconsumed = queue.backlog.zip(backlog).is_some_and(|(old, new)| {
-                new.length >= old.length
-                    && (new.next[0] == old.next[0] || new.next[1] == old.next[1])
-            });
-            let blocked_count = *blocked_counts.get(&store.keyspace.key_id(*db, key)).unwrap_or(&0);
+            let id = store.keyspace.key_id(*db, key);
+            store.consumed_queues.insert(id, false);
+            let is_unconsumed = match queue.backlog.zip(backlog) {
+                Some((Backlog::Length(old), Backlog::Length(new))) => {
+                    new >= old && consumed.get(&id) != Some(&true)
+                }
+                Some((Backlog::Position(old), Backlog::Position(new))) => new == old,
+                _ => false,
+            };
+            let blocked_count = blocked_counts.get(&id).copied().unwrap_or(0);
             let is_idle = length + blocked_count + queue.length + queue.blocked_count == 0;
             *queue = Queue {
                 length,
@@ -161,18 +165,12 @@ fn kind_of(record: &Record) -> Option<Kind> {
 fn measure(view: View<'_>, key: &[u8]) -> Option<(usize, Option<Backlog>)> {
     let record = view.find(key).ok()??;
     let collection = record.collection(kind_of(record)?).ok()?;
-    let identify = |element: &[u8]| xxh3_64(&element[..element.len().min(ELEMENT_BYTES_MAX)]);
-    let (length, next) = match collection.kind() {
+    let length = match collection.kind() {
         Kind::Stream => {
-            let (length, unread) = waiting::length_and_oldest_unread(view, key).ok()?;
-            return Some((length, unread.map(|id| Backlog { length: 0, next: [id; 2] })));
+            let (length, position) = waiting::length_and_oldest_unread(view, key).ok()?;
+            return Some((length, position.map(Backlog::Position)));
         }
-        Kind::List => {
-            let list = List::of(collection);
-            let at = |index| list.range(index..index + 1).next().map(identify);
-            (list.len(), [at(0)?, at(list.len() - 1)?])
-        }
-        _ => (collection.len(), [identify(collection.at(0)?[0]); 2]),
+        _ => item_count(collection),
     };
-    Some((length, Some(Backlog { length, next })))
+    Some((length, Some(Backlog::Length(length))))
 }

@@ -141,7 +141,12 @@ impl<'a> Db<'a> {
         let existed = are_events_on && self.exists(key);
         let count_before = self.store.keyspace.recorded_count();
         let result = self.edit_silently(key, kind, change)?;
-        if are_events_on && self.store.keyspace.recorded_count() > count_before {
+        let has_changed = self.store.keyspace.recorded_count() > count_before;
+        if has_changed && !self.store.consumed_queues.is_empty() && is_consumption(event) {
+            let id = self.store.keyspace.key_id(self.number(), key);
+            self.store.consumed_queues.entry(id).and_modify(|is_consumed| *is_consumed = true);
+        }
+        if are_events_on && has_changed {
             if !existed {
                 self.notify(Class::New, "new", key);
             }
@@ -258,4 +263,9 @@ impl Store {
             || (self.has_expired_fields(db) && self.remove_expired_fields(db, key, FIELDS_MAX) > 0)
             || self.may_have_changed_after(self.keyspace.key_id(db, key), slot)
     }
+}
+
+/// Whether a consumer causes this event. Trimming by position is what producers do to cap a queue.
+fn is_consumption(event: &str) -> bool {
+    matches!(event, "lpop" | "rpop" | "lrem" | "zpopmin" | "zpopmax" | "zrem" | "zremrangebyscore")
 }
