@@ -64,6 +64,10 @@ pub struct Args {
     /// Another `paxos-node` binary to compare against, such as the last release.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
+    /// A `valkey-server` of the development branch to compare against, which fsyncs on another
+    /// thread.
+    #[arg(long, value_name = "FILE")]
+    valkey_next: Option<PathBuf>,
     /// Directory where `ctl/xtask/scripts/servers` installed the current Redis, Valkey and BullMQ.
     /// Servers not found there are looked up in `PATH`.
     #[arg(long, value_name = "DIR", default_value = "target/servers")]
@@ -115,7 +119,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let (mut servers, mut versions) = (Vec::new(), BTreeMap::new());
     let baseline = args.baseline.is_some().then_some(Server::Baseline);
-    for server in args.servers.iter().copied().chain(baseline) {
+    let valkey_next = args.valkey_next.is_some().then_some(Server::ValkeyNext);
+    for server in args.servers.iter().copied().chain(valkey_next).chain(baseline) {
         let Some(version) = server.version(&args)? else {
             let binary = server.binary(&args)?;
             context.ui.warn(format!("skipped {server}: {} is not installed", binary.display()));

@@ -30,7 +30,7 @@ const OWNER: &str = "owner";
 const PROCESSES: u16 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Server {
     /// Three nodes and the gateway that `paxosctl up` installs, with TLS between all of them.
     Gateway,
@@ -44,6 +44,8 @@ pub(super) enum Server {
     Redis,
     /// Valkey, set up like `redis`.
     Valkey,
+    /// Like `valkey`, with the `--valkey-next` binary and `bio-aof-offload-enabled yes`.
+    ValkeyNext,
 }
 
 impl fmt::Display for Server {
@@ -67,13 +69,15 @@ impl Server {
             let path = args.installed.join(directory).join("bin").join(name);
             if path.exists() { path } else { name.into() }
         };
+        let named = |path: &Option<PathBuf>| {
+            let missing = || Error::usage(format!("the server `{self}` needs `--{self} FILE`"));
+            let path = path.as_ref().ok_or_else(missing)?;
+            std::path::absolute(path).map_err(file_error("find", path))
+        };
         match self {
             Server::Gateway | Server::Socket | Server::Direct => args.binary.path(),
-            Server::Baseline => {
-                let missing = || Error::usage("the server `baseline` needs `--baseline FILE`");
-                let path = args.baseline.as_ref().ok_or_else(missing)?;
-                std::path::absolute(path).map_err(file_error("find", path))
-            }
+            Server::Baseline => named(&args.baseline),
+            Server::ValkeyNext => named(&args.valkey_next),
             Server::Redis => Ok(current("redis-8.8", "redis-server")),
             Server::Valkey => Ok(current("valkey-9", "valkey-server")),
         }
@@ -85,6 +89,11 @@ impl Server {
         if matches!(self, Server::Redis | Server::Valkey) {
             return Ok(version_of(&binary, "v="));
         }
+        if self == Server::ValkeyNext {
+            // All development builds have the same version, so show the commit.
+            let invalid = || Error::usage(format!("{} is not a valkey-server", binary.display()));
+            return version_of(&binary, "sha=").map(Some).ok_or_else(invalid);
+        }
         version_of(&binary, "paxos-node ").map(Some).ok_or_else(|| {
             Error::usage(format!("{} is not a paxos-node binary", binary.display()))
                 .hint("`make compile` builds one")
@@ -94,7 +103,9 @@ impl Server {
     /// Starts the server with no data, in `dir`.
     pub(super) async fn start(self, args: &Args, dir: &Path) -> Result<Running> {
         match self {
-            Server::Redis | Server::Valkey => self.start_redis(args, dir).await,
+            Server::Redis | Server::Valkey | Server::ValkeyNext => {
+                self.start_redis(args, dir).await
+            }
             _ => self.start_paxos(args, dir).await,
         }
     }
@@ -156,6 +167,9 @@ impl Server {
             command.args(["--protected-mode", "no", "--repl-diskless-sync-delay", "0"]);
             command.args(["--save", "", "--appendonly", "yes", "--appendfsync", "always"]);
             command.arg("--dir").arg(&dir);
+            if self == Server::ValkeyNext {
+                command.args(["--bio-aof-offload-enabled", "yes"]);
+            }
             if number > 0 {
                 command.args(["--replicaof", &connect.to_string(), &args.base_port.to_string()]);
             }

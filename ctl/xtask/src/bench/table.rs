@@ -8,12 +8,13 @@ use super::servers::Server;
 use super::session::Sample;
 use super::summary::Summary;
 
-pub(super) const HEAD: [&str; 9] = [
+pub(super) const HEAD: [&str; 10] = [
     "load",
     "writes",
     "server",
     "operations/s",
     "vs. Redis",
+    "vs. Valkey",
     "vs. baseline",
     "p50 ms",
     "p99 ms",
@@ -30,6 +31,8 @@ pub(super) struct Row<'a> {
     server: Server,
     per_second: Summary,
     of_redis: Option<Summary>,
+    /// Against the development branch if that was measured.
+    of_valkey: Option<Summary>,
     of_baseline: Option<Summary>,
     p50_ms: f64,
     p99_ms: f64,
@@ -54,6 +57,11 @@ impl<'a> Row<'a> {
             server,
             per_second: summary(|it| it.per_second)?,
             of_redis: ratio(Server::Redis),
+            of_valkey: ratio(if of(Server::ValkeyNext).count() > 0 {
+                Server::ValkeyNext
+            } else {
+                Server::Valkey
+            }),
             of_baseline: ratio(Server::Baseline),
             p50_ms: summary(|it| it.p50_ms)?.median,
             p99_ms: summary(|it| it.p99_ms)?.median,
@@ -69,6 +77,7 @@ impl<'a> Row<'a> {
             self.server.to_string(),
             group_digits(self.per_second.median as u64),
             ratio(self.of_redis),
+            ratio(self.of_valkey),
             ratio(self.of_baseline),
             format!("{:.2}", self.p50_ms),
             format!("{:.2}", self.p99_ms),
