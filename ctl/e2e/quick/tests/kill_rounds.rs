@@ -189,6 +189,8 @@ async fn assert_interfaces_agree(cluster: &TestCluster) {
                 [true; VOLATILE_FIELDS.len()],
                 "{args:?} is missing some of {VOLATILE_FIELDS:?}"
             );
+            // The admin socket leaves this field out.
+            status.remove("last_minute");
             status
         };
         // HTTP responses may be up to 100 ms old, so retry until both statuses match.
