@@ -167,7 +167,9 @@ fn pipeline_replaces_a_node_and_reboots_a_gateway() {
         .prints("commented out")
         .prints(&format!("destroy --removed {address}"));
     ctl(&destroy).expect(0);
-    let left = site.lab.output("n3", "find /opt/paxos* /var/lib/paxos* -type f || true").unwrap();
+    // Leave out the directories, because the digest in a release's name may contain `ca`.
+    let find = "find /opt/paxos* /var/lib/paxos* -type f -printf '%f\\n' || true";
+    let left = site.lab.output("n3", find).unwrap();
     assert!(["identity", "ca", "segment", ".toml"].iter().all(|it| !left.contains(it)), "{left}");
     ctl("up").expect(0);
 }
