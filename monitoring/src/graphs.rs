@@ -59,7 +59,7 @@ impl From<Point> for [Option<u64>; 3] {
     }
 }
 
-/// The graph points that a node has recorded since startup, covering at most one hour.
+/// The graph points that a node has recorded or adopted, covering at most one hour.
 #[derive(Debug, Default)]
 pub struct Recorder {
     /// Newest first.

@@ -16,7 +16,7 @@ const HICCUP_MS: u64 = 2_000;
 /// Two reports of one start differ by at most the time that it takes to read the nodes.
 const SAME_START_MS: u64 = 2_000;
 
-/// The events that a node has observed since startup, going back at most [`WINDOW_MS`].
+/// The events that a node has observed or adopted, going back at most [`WINDOW_MS`].
 #[derive(Debug, Default)]
 pub struct History {
     previous: Option<NodeStatus>,
@@ -133,6 +133,7 @@ pub fn merge(statuses: &[&NodeStatus]) -> Vec<PastEvent> {
     }
     // Several nodes report the same event. The earliest report is closest to the truth.
     reports.sort_by_key(|(_, past)| std::cmp::Reverse(past.ago_ms));
+    // Go from old to new, and keep only the reports that change this state.
     let mut ballots = BTreeSet::new();
     let (mut disconnected, mut without_writes) = (BTreeSet::new(), BTreeSet::new());
     let (mut started_ago_ms, mut is_in_outage) = (BTreeMap::new(), false);

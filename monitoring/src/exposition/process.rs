@@ -1,4 +1,4 @@
-//! This process's memory and CPU usage, for the `INFO` command. The process metrics of the
+//! This process's memory and CPU usage, for `INFO` and the CPU metric. The process metrics of the
 //! `prometheus` crate do not include peak memory, and report CPU time only as a single total in
 //! whole seconds.
 

@@ -292,8 +292,8 @@ enum Shortage {
 }
 
 /// Reports the nodes whose memory limit the dataset is near or at (alert PaxosStoreFull). All nodes
-/// hold the same data, so those with the same shortage share a problem. `rejected_ago_ms` returns the time since a write was
-/// last rejected because of a node's limit.
+/// hold the same data, so those with the same shortage share a problem. `rejected_ago_ms` returns
+/// the time since a write was last rejected because of a node's limit.
 pub(super) fn check_memory<'a>(
     members: impl Iterator<Item = &'a NodeStatus>,
     rejected_ago_ms: impl Fn(&NodeStatus) -> Option<u64>,

@@ -1,6 +1,7 @@
 //! Collects the state of all nodes and services for the status page by scraping their `/status` endpoints, as
 //! `paxosctl status` does. They are scraped on demand, while a browser waits, and the result
-//! is shared by all browsers for [`AGE_MAX`].
+//! is shared by all browsers for [`AGE_MAX`]. The nodes are also scraped after each change in the
+//! cluster, to adopt their history.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -91,6 +92,7 @@ impl Endpoints {
         loop {
             let began = Instant::now();
             tokio::time::sleep(OBSERVE_INTERVAL).await;
+            // Act on a freeze one round later, when the status is fresh again.
             let was_frozen =
                 std::mem::replace(&mut was_late, began.elapsed() > 4 * OBSERVE_INTERVAL);
             let Ok(status) = self.latest_status.newest() else { continue };
