@@ -23,6 +23,7 @@ mod proposing;
 mod queries;
 mod removal;
 mod start;
+mod tentative_reads;
 mod timers;
 
 use bytes::Bytes;

@@ -38,6 +38,8 @@ pub struct Bounds {
     pub hints: bool,
     /// Maximum number of quorum reads.
     pub reads: u8,
+    /// Whether a gateway sends a read, and runs the quorum round itself.
+    pub tentative_read: bool,
     /// The configuration changes to propose, in order. Each is given as the new set of voters.
     pub changes: &'static [&'static [u32]],
     pub leases: Option<Leases>,
@@ -89,6 +91,7 @@ pub(super) const BASE: Bounds = Bounds {
     learning: false,
     hints: false,
     reads: 0,
+    tentative_read: false,
     changes: &[],
     leases: None,
     reduced: true,
@@ -144,6 +147,9 @@ impl Bounds {
         if self.reads > 0 {
             description.push(format!("{} quorum reads", self.reads));
         }
+        if self.tentative_read {
+            description.push("a gateway's read, whose replies are sent at any times".to_owned());
+        }
         if self.hints {
             description.push("reports of chosen slots at any time".to_owned());
         }
@@ -195,6 +201,8 @@ pub const PAXOS: &[Model] = &[
     Model { bounds: ALL_FAULTS, states_max: 30_000_000 },
     Model { bounds: THREE_BALLOTS, states_max: 30_000_000 },
     Model { bounds: READS, states_max: 30_000_000 },
+    Model { bounds: TENTATIVE, states_max: 0 },
+    Model { bounds: TENTATIVE_CRASH, states_max: 0 },
 ];
 
 pub(super) const HINTS: Bounds =
@@ -212,6 +220,10 @@ pub(super) const ALL_FAULTS: Bounds = Bounds {
 pub(super) const THREE_BALLOTS: Bounds =
     Bounds { name: "paxos: three ballots", proposers: &[1, 2, 3], ballots: 3, batches: 1, ..BASE };
 pub(super) const READS: Bounds = Bounds { name: "paxos: quorum reads", reads: 2, ..BASE };
+pub(super) const TENTATIVE: Bounds =
+    Bounds { name: "paxos: a gateway's read", batches: 1, tentative_read: true, ..BASE };
+const TENTATIVE_CRASH: Bounds =
+    Bounds { name: "paxos: a gateway's read, a power failure", crashes: 1, ..TENTATIVE };
 
 pub const MEMBERSHIP: &[Model] = &[
     Model { bounds: SHRINK, states_max: 0 },
@@ -220,6 +232,8 @@ pub const MEMBERSHIP: &[Model] = &[
     Model { bounds: REPLACE, states_max: 0 },
     Model { bounds: REPLACE_TAKEN_OVER, states_max: 30_000_000 },
     Model { bounds: TWO_CHANGES, states_max: 30_000_000 },
+    Model { bounds: TENTATIVE_SHRINK, states_max: 0 },
+    Model { bounds: TENTATIVE_REPLACE, states_max: 0 },
 ];
 
 pub(super) const SHRINK: Bounds = Bounds {
@@ -275,6 +289,18 @@ pub(super) const TWO_CHANGES: Bounds = Bounds {
     changes: &[&[1, 2, 4], &[1, 4]],
     learning: true,
     ..BASE
+};
+
+const TENTATIVE_SHRINK: Bounds = Bounds {
+    name: "membership: {1,2,3} to {1,2}, a gateway's read",
+    tentative_read: true,
+    ..SHRINK
+};
+/// The new quorum does not overlap the old one.
+const TENTATIVE_REPLACE: Bounds = Bounds {
+    name: "membership: {1,2,3} to {1,4,5}, a gateway's read",
+    tentative_read: true,
+    ..REPLACE
 };
 
 pub const LEASES: &[Model] = &[

@@ -8,7 +8,7 @@ use paxos::Rule;
 
 use super::bounds::{
     BASE, Bounds, CRASH, HINTS, LEASE, LEASE_DRIFT, LEASE_LATE, LEASE_RESTART, LEASE_TRANSFER,
-    READS, SHRINK, SMALL_GROUP,
+    READS, SHRINK, SMALL_GROUP, TENTATIVE,
 };
 use super::world::Action;
 
@@ -115,6 +115,10 @@ pub fn model_for(rule: Rule) -> Option<&'static Bounds> {
         Rule::ChosenBelowMarksOneBallot | Rule::HigherPromiseEndsBallot => &HINTS,
         Rule::OwnVoteWaitsForSync | Rule::PrepareWaitsForSync => &CRASH,
         Rule::ReadNeedsQuorum | Rule::ReadNeedsLaterRound | Rule::ReadWaitsForOwnEntry => &READS,
+        Rule::TentativeReadWaitsForOwnEntry
+        | Rule::TentativeReadNeedsQuorum
+        | Rule::ConfirmationNeedsNoHigherPromise
+        | Rule::OnlyOtherVotersConfirm => &TENTATIVE,
         Rule::NothingAdoptedAboveConfiguration
         | Rule::ConfigurationWaitsForLowerSlots
         | Rule::NothingProposedAboveConfiguration

@@ -197,6 +197,10 @@ impl StateTable {
         &self.nodes[node as usize].view
     }
 
+    pub fn replica(&self, node: u32) -> &Replica {
+        &self.nodes[node as usize].replica
+    }
+
     pub fn node_count(&self) -> usize {
         self.nodes.len()
     }

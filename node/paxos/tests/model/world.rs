@@ -33,6 +33,22 @@ pub enum Action {
     TransferLeadership(u8, u8),
     /// The node reads its store now and checks its lease later.
     ReadStore(u8),
+    /// A gateway begins a read, which will be valid if it is confirmed under this node's ballot.
+    BeginTentativeRead(u8),
+    /// The node replies to that read if it owns the ballot, and confirms the ballot otherwise.
+    ReplyToGateway(u8),
+}
+
+/// A read whose quorum round a gateway runs. The nodes reply in any order, and at any later time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct TentativeRead {
+    ballot: Ballot,
+    /// The last slot that the result must include.
+    floor: Slot,
+    /// Bit n is set if the node with index n has confirmed the ballot.
+    confirmed_by: u8,
+    /// If the leader has replied with stale data, how many confirmations it has asked for.
+    needed_count: Option<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -46,6 +62,7 @@ pub struct World {
     /// lease later, and the node's ballot at the time of the read. Recorded only if the store was
     /// missing a chosen entry, because only then can the read be stale.
     pending_read: Option<(u8, Ballot)>,
+    tentative_read: Option<TentativeRead>,
     ballots: u8,
     batches: u8,
     changes: u8,
@@ -70,6 +87,7 @@ impl World {
             declared: [OPEN; SLOTS_MAX],
             floors: [IDLE; READS_MAX],
             pending_read: None,
+            tentative_read: None,
             ballots: 0,
             batches: 0,
             changes: 0,
@@ -139,6 +157,11 @@ impl World {
             }
             if self.hung == index {
                 actions.extend((0..=view.unsynced).map(|kept| Action::Crash(index, kept)));
+            }
+            if self.tentative_read.is_some() {
+                actions.push(Action::ReplyToGateway(index));
+            } else if bounds.tentative_read {
+                actions.push(Action::BeginTentativeRead(index));
             }
             if view.leading.is_none() {
                 continue;
@@ -239,6 +262,17 @@ impl World {
                 world.pending_read = Some((at, ballot));
                 Some(Ok(()))
             }
+            Action::BeginTentativeRead(at) => {
+                // Only a node that is missing a chosen entry can return stale data. A ballot that
+                // starts later is like one that is still in phase 1.
+                let (view, floor) = (table.view(self.nodes[usize::from(at)]), self.last_declared());
+                let ballot =
+                    view.leading.or(view.preparing).filter(|_| view.first_unchosen <= floor)?;
+                world.tentative_read =
+                    Some(TentativeRead { ballot, floor, confirmed_by: 0, needed_count: None });
+                Some(Ok(()))
+            }
+            Action::ReplyToGateway(at) => world.reply_to_gateway(at, table),
         };
         if let Err(violation) = outcome? {
             return Some(Err(violation));
@@ -260,6 +294,26 @@ impl World {
             world.drop_dead_messages(table);
         }
         Some(Ok(world))
+    }
+
+    fn reply_to_gateway(&mut self, at: u8, table: &StateTable) -> Option<Result<(), String>> {
+        let (replica, read) =
+            (table.replica(self.nodes[usize::from(at)]), self.tentative_read.as_mut()?);
+        let before = *read;
+        if let Some((ballot, needed_count)) = replica.tentative_read()
+            && ballot == read.ballot
+            && replica.first_unchosen() <= read.floor
+        {
+            read.needed_count = Some(needed_count as u8);
+        }
+        read.confirmed_by |= u8::from(replica.confirms(read.ballot)) << at;
+        if read.needed_count.is_some_and(|it| u32::from(it) <= read.confirmed_by.count_ones()) {
+            let TentativeRead { ballot, floor, .. } = read;
+            return Some(Err(format!(
+                "a read that misses slot {floor} was confirmed under {ballot}"
+            )));
+        }
+        (*read != before).then_some(Ok(()))
     }
 
     fn advance_time(&mut self, table: &mut StateTable) -> Option<Result<(), String>> {
@@ -556,5 +610,7 @@ pub fn describe(action: Action, table: &StateTable) -> String {
             format!("{} transfers leadership to {}", name(at), name(to))
         }
         Action::ReadStore(at) => format!("{} reads its store", name(at)),
+        Action::BeginTentativeRead(at) => format!("a gateway sends a read to {}", name(at)),
+        Action::ReplyToGateway(at) => format!("{} replies to the gateway", name(at)),
     }
 }
