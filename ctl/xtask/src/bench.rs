@@ -41,6 +41,10 @@ pub struct Args {
     /// Emulate network disks and zones, for all servers alike. Needs root.
     #[arg(long)]
     cloud: bool,
+    /// Print three tables: loopback, `--cloud`, and a cloud that is four times slower. The last shows
+    /// what the design gives when no process waits for a core. Needs root.
+    #[arg(long, conflicts_with = "cloud")]
+    all_settings: bool,
     /// The time that an fsync takes in the cloud.
     #[arg(long, value_name = "MS", default_value = "2", value_parser = milliseconds, requires = "cloud")]
     fsync_ms: Duration,
@@ -103,11 +107,14 @@ fn milliseconds(text: &str) -> std::result::Result<Duration, &'static str> {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut cases = select_cases(&args.only)?;
-    if args.cloud && !rustix::process::geteuid().is_root() {
+    if (args.cloud || args.all_settings) && !rustix::process::geteuid().is_root() {
         return Err(Error::usage("`--cloud` needs root, to create a network namespace"));
     }
     if cfg!(debug_assertions) {
         prepare(&args, context)?;
+    }
+    if args.all_settings {
+        return run_in_all_settings(context);
     }
     if args.cloud {
         enter_cloud(&args)?;
@@ -154,6 +161,20 @@ fn prepare(args: &Args, context: &Context) -> Result<()> {
     }
     let node = workspace::compile_for(std::env::consts::ARCH, "dist", "")?.join("paxos-node");
     workspace::reexec_optimized(&["--binary".as_ref(), node.as_os_str()])
+}
+
+fn run_in_all_settings(context: &Context) -> Result<()> {
+    let own = std::env::current_exe().map_err(internal("find the current executable"))?;
+    for (name, options) in [
+        ("loopback", ""),
+        ("cloud", "--cloud"),
+        ("slowed", "--cloud --fsync-ms 8 --round-trip-ms 2.4"),
+    ] {
+        context.ui.say(format!("setting: {name}"));
+        let others = std::env::args_os().skip(1).filter(|it| it != "--all-settings");
+        workspace::run(Command::new(&own).args(others).args(options.split_whitespace()))?;
+    }
+    Ok(())
 }
 
 /// Re-runs this command in a new network namespace, and starts the emulation there.

@@ -8,7 +8,7 @@ use super::servers::Server;
 use super::session::Sample;
 use super::summary::Summary;
 
-pub(super) const HEAD: [&str; 10] = [
+pub(super) const HEAD: [&str; 11] = [
     "load",
     "writes",
     "server",
@@ -19,10 +19,12 @@ pub(super) const HEAD: [&str; 10] = [
     "p50 ms",
     "p99 ms",
     "leader µs",
+    "CPU vs. Redis",
 ];
 pub(super) const LEGEND: &str = "\
 Each number is the median over the rounds. A ratio compares throughput within a round, and its range follows it.
-An operation is a job, a transaction or a command. leader µs: its CPU time on the leader or the Redis master.";
+An operation is a job, a transaction or a command. leader µs: its CPU time on the leader or the Redis master,
+which the last column compares.";
 
 #[derive(Serialize)]
 pub(super) struct Row<'a> {
@@ -37,6 +39,7 @@ pub(super) struct Row<'a> {
     p50_ms: f64,
     p99_ms: f64,
     leader_us: f64,
+    leader_us_of_redis: Option<Summary>,
 }
 
 impl<'a> Row<'a> {
@@ -45,12 +48,13 @@ impl<'a> Row<'a> {
         let of =
             |server| samples.iter().filter(move |it| it.server == server && it.name == case.name);
         let summary = |field: fn(&Sample) -> f64| Summary::of(of(server).map(field));
-        let ratio = |rival| {
+        let ratio_of = |field: fn(&Sample) -> f64, rival| {
             let in_round = |own: &Sample| {
-                Some(own.per_second / of(rival).find(|it| it.round == own.round)?.per_second)
+                Some(field(own) / field(of(rival).find(|it| it.round == own.round)?))
             };
             Summary::of(of(server).filter_map(in_round)).filter(|_| rival != server)
         };
+        let ratio = |rival| ratio_of(|it| it.per_second, rival);
         Some(Row {
             name: &case.name,
             writes: case.writes(),
@@ -66,6 +70,7 @@ impl<'a> Row<'a> {
             p50_ms: summary(|it| it.p50_ms)?.median,
             p99_ms: summary(|it| it.p99_ms)?.median,
             leader_us: summary(|it| it.leader_us)?.median,
+            leader_us_of_redis: ratio_of(|it| it.leader_us, Server::Redis),
         })
     }
 
@@ -82,6 +87,7 @@ impl<'a> Row<'a> {
             format!("{:.2}", self.p50_ms),
             format!("{:.2}", self.p99_ms),
             format!("{:.1}", self.leader_us),
+            ratio(self.leader_us_of_redis),
         ]
     }
 }
