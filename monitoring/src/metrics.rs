@@ -332,8 +332,8 @@ table! {
         "Data size above which this node, as leader, rejects writes that need more memory \
          (`store_bytes_max`); 0 for no limit.");
     READS = counter("paxos_reads_total",
-        "Reads served, by how the node ensured that they are up to date: the leader's lease, a \
-         quorum round, or the leader's read index at a follower.")
+        "Reads served, by what ensured that they are up to date: the leader's `lease`, its `quorum` \
+         round, its read index at a `follower`, or the quorum round of a `gateway`.")
         .by(&["path"]);
 
     // Commands and keys, named as in redis_exporter. The label `cmd` holds a name from the command

@@ -408,6 +408,8 @@ impl Consensus {
             consensus_status != self.to_data.consensus_status || self.has_slots_to_wake_for();
         effects.wakes_data |= std::mem::take(&mut self.wakes_data);
         (self.to_data.consensus_status, self.to_data.lease) = (consensus_status, self.lease(now));
+        self.to_data.leadership = self.leadership(now);
+        self.to_data.confirmed_ballot = self.confirmed_ballot(now);
         effects.more = self.replica.has_more_chosen() && !self.store_lags();
         effects.position = self.position;
     }

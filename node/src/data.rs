@@ -86,7 +86,7 @@ use self::tracking::Trackers;
 pub use self::users::Deferred;
 use self::users::LocalUsers;
 use self::write_logging::WriteLogging;
-use crate::exchange::{ConsensusStatus, Event, Lease, Report, ToConsensus, ToData, UsersReply};
+use crate::exchange::{ConsensusStatus, Event, Report, ToConsensus, ToData, UsersReply};
 use crate::os::{crash, memory};
 use store::commands::{QueueWatch, TrackingStats};
 use store::resp::{Reply, ReplyWriter};
@@ -126,6 +126,8 @@ pub struct Counters {
     pub reads_leased: u64,
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
+    /// Reads that a gateway confirms.
+    pub reads_tentative: u64,
     /// Number of requests that had to wait, per [`Hold`] reason. A request is counted again if its
     /// reason changes.
     pub held: [u64; Hold::ALL.len()],
@@ -142,6 +144,7 @@ impl Counters {
             ReadPath::Round => &mut self.reads_served,
             ReadPath::Lease => &mut self.reads_leased,
             ReadPath::Follower => &mut self.reads_followed,
+            ReadPath::Gateway => &mut self.reads_tentative,
         } += 1;
     }
 }
@@ -161,6 +164,8 @@ pub struct Data {
     has_dropped_store: bool,
     batches: Batches,
     reads: PendingReads,
+    /// The gateways' read rounds that the next iteration replies to.
+    gateway_rounds: Vec<(ClientId, u64)>,
     last_tick_us: u64,
     pub counts: Counters,
     reply_cache: ReplyCache,
@@ -208,6 +213,7 @@ impl Data {
             has_dropped_store: false,
             batches: Batches::default(),
             reads: PendingReads::default(),
+            gateway_rounds: Vec::new(),
             last_tick_us: 0,
             counts: Counters::default(),
             reply_cache: ReplyCache::default(),
@@ -356,13 +362,14 @@ impl Data {
     }
 
     /// Runs one iteration. Both `now` and `inbox` must be sampled after the last call to
-    /// [`Data::command`], because they determine whether the lease confirms the reads.
+    /// [`Data::command`], because they confirm reads.
     pub fn run_iteration(&mut self, now: Now, inbox: &mut ToData, effects: &mut Effects) {
         self.clients.set_time(now);
         if self.consensus_status.service.serves() || inbox.consensus_status.service.serves() {
             self.served_us = now.mono_us;
         }
         self.consensus_status.clone_from(&inbox.consensus_status);
+        self.reply_to_gateway_rounds(inbox.confirmed_ballot);
         self.batches.limit_bytes(self.consensus_status.batch_bytes_max);
         for event in inbox.events.drain(..) {
             self.handle(now, event, effects);
@@ -377,7 +384,7 @@ impl Data {
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
         loop {
             let sent = self.batches.send(now, &self.behaviour, &mut self.to_consensus);
-            let confirmed = self.confirm_reads(now, inbox.lease);
+            let confirmed = self.confirm_reads(now, inbox);
             let served = self.serve_confirmed(&mut reply_bytes_left);
             let woken = self.wake_waiters();
             if !(sent || confirmed || served || woken) {
@@ -423,7 +430,7 @@ impl Data {
     }
 
     /// Starts confirming the new reads. Returns false if there are none.
-    fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
+    fn confirm_reads(&mut self, now: Now, &ToData { lease, leadership, .. }: &ToData) -> bool {
         // A barrier (a request that waits for up-to-date user accounts) can be triggered by
         // unauthenticated clients. If only barriers are waiting, start at most one quorum round per
         // tick.
@@ -433,7 +440,12 @@ impl Data {
         }
         if !self.consensus_status.service.serves() {
             self.reads.restart_unconfirmed(&mut self.clients);
-        } else if let Some(round) = self.reads.confirm_waiting(now, lease) {
+            return true;
+        }
+        if let Some(leadership) = leadership.filter(|it| now.mono_us < it.clock_until_us) {
+            self.reads.leave_to_gateways(now, leadership, &mut self.clients.table);
+        }
+        if let Some(round) = self.reads.confirm_waiting(now, lease) {
             self.to_consensus.round = Some(round);
         }
         true

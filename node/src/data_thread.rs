@@ -271,6 +271,7 @@ impl DataThread {
         raise(&exposition.counter_with(&table::READS, &["quorum"]), counts.reads_served);
         raise(&exposition.counter_with(&table::READS, &["lease"]), counts.reads_leased);
         raise(&exposition.counter_with(&table::READS, &["follower"]), counts.reads_followed);
+        raise(&exposition.counter_with(&table::READS, &["gateway"]), counts.reads_tentative);
         raise(&exposition.counter_with(&table::PROPOSALS, &["refused"]), counts.held_rejected);
         for reason in Hold::ALL {
             raise(

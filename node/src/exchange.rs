@@ -2,17 +2,19 @@
 //!
 //! - The **consensus side** (`consensus.rs`) owns the Paxos replica. It treats client commands as
 //!   opaque bytes, so no client can delay a heartbeat, a vote or a lease.
-//! - The **data side** (`data.rs`) owns the store and the clients. It knows nothing about ballots
-//!   or peers.
+//! - The **data side** (`data.rs`) owns the store and the clients. It knows nothing about peers,
+//!   and only passes ballots on to gateways.
 //!
 //! Each side runs on its own thread and never waits for the other. After each event-loop iteration,
 //! a side posts its message to a mailbox, where it is merged with any messages not yet received.
 //!
-//! **Lease reads need no round trip to the consensus side**, because of two rules:
+//! **A read needs no round trip to the consensus side** if a lease or a gateway's read round confirms
+//! it, because of two rules:
 //! 1. The consensus thread posts [`ToData`] *before* it sends messages to peers. A chosen slot is
-//!    therefore in the mailbox before another node can acknowledge a write in that slot, and the
-//!    end of a lease is in the mailbox before a successor can lead.
-//! 2. The data thread takes [`ToData`] and reads the clock *after* a read has arrived.
+//!    therefore in the mailbox before another node can acknowledge a write in that slot. The end of
+//!    a lease, and a promise, are in the mailbox before a successor can lead.
+//! 2. The data thread takes [`ToData`] and reads the clock *after* a read or a gateway's request for
+//!    a confirmation has arrived.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use paxos::{NodeId, Slot};
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::entry::Head;
 use crate::log::time::LogClock;
+use store::resp::gateway::BallotId;
 use store::{Store, StoreStats, UserId, Users, UsersError};
 
 /// A slot, and the node's state hash after applying it.
@@ -33,6 +36,9 @@ pub struct ToData {
     /// This node's status once all `events` have been handled.
     pub consensus_status: ConsensusStatus,
     pub lease: Option<Lease>,
+    pub leadership: Option<Leadership>,
+    /// The leader's ballot, if this follower confirms it in a gateway's read round.
+    pub confirmed_ballot: Option<BallotId>,
     /// How much more memory clients may use, based on the machine's free memory.
     pub spare_bytes: Option<u64>,
 }
@@ -147,6 +153,18 @@ pub enum Contact {
 pub struct Lease {
     pub until_us: u64,
     pub clock: LogClock,
+}
+
+/// What a leader needs to reply to a gateway's reads tentatively.
+#[derive(Clone, Copy, Debug)]
+pub struct Leadership {
+    pub ballot: BallotId,
+    /// How many followers must confirm `ballot`.
+    pub needed_count: u32,
+    pub clock: LogClock,
+    /// `clock` is not used after this time. The process may have been paused, and the consensus side
+    /// must first take that pause out of the log time.
+    pub clock_until_us: u64,
 }
 
 #[derive(Default)]
@@ -267,6 +285,7 @@ impl ToData {
         other.events.append(&mut self.events);
         other.consensus_status.clone_from(&self.consensus_status);
         (other.lease, other.spare_bytes) = (self.lease, self.spare_bytes);
+        (other.leadership, other.confirmed_ballot) = (self.leadership, self.confirmed_ballot);
     }
 }
 

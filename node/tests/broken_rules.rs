@@ -16,7 +16,7 @@ use crate::exactly_once::{
     self, abandoned_pops, blocks, chance, chunks, cold_start, delivery, dry_runs, early_pops,
     forwarding, full_disks, long_requests, lossy_paths, multicasts, neighbors, order, outages,
     reroutes, resuming, sessions, settings, shared_blocks, short_cuts, speculation, stalls,
-    throttling, time, tracking, upstreams, users, waiting,
+    tentative_reads, throttling, time, tracking, upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -59,6 +59,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     TrackerThatMissesWritesIsClosed:
         tracking::tracker_keeps_no_old_value_if_a_snapshot_covers_the_write,
     TrimStopsAtSecondSnapshot: rules::corrupt_newest_snapshot_loses_no_slot,
+    LongReplayGetsSnapshot: rules::slow_entries_get_a_snapshot_that_trims_nothing,
+    ExtraSnapshotTrimsNothing: rules::slow_entries_get_a_snapshot_that_trims_nothing,
     OfferedChecksumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
     FailedSyncIsReported: rules::data_of_a_failed_sync_is_never_reported_as_durable,
     KnownDisksSurviveRestart: rules::stale_disk_is_recognized_after_a_restart,
@@ -86,6 +88,11 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RejectedBatchIsNotSent: stalls::batch_that_races_with_the_write_timeout_is_not_executed,
     LeaderWaitsForStores: stalls::leader_waits_for_lagging_stores,
     LeaseIsCheckedAfterArrival: stalls::lease_expires_while_still_in_the_mailbox,
+    PausedClockStampsNoRead:
+        tentative_reads::pause_of_the_leader_shortens_no_ttl_in_a_tentative_read,
+    TentativeReadOvertakesNoRead:
+        tentative_reads::tentative_read_does_not_overtake_one_that_waits_for_a_round,
+    RoundsNameTheirCluster: tentative_reads::only_a_follower_of_this_cluster_confirms,
     WallTimeFollowsClocks: time::expireat_follows_a_correction_of_all_clocks,
     RestoreClearsOrder: order::restored_cluster_can_write,
     ReadIndexCarriesClock:
@@ -351,6 +358,16 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     HeldCloseEndsSubscriber:
         multicasts::subscriber_that_is_killed_while_it_waits_for_a_switch_does_not_resume,
     SlowSubscriberLeavesMulticast: multicasts::backlog_of_a_slow_subscriber_stays_on_the_node,
+    TentativeReplyIsHeld: tentative_reads::stale_reply_of_a_deposed_leader_is_discarded,
+    RoundStartsAfterRead: tentative_reads::stale_reply_of_a_deposed_leader_is_discarded,
+    RoundConfirmsOneBallot: tentative_reads::stale_reply_of_a_deposed_leader_is_discarded,
+    FollowerConfirmsOnce: tentative_reads::follower_with_two_addresses_counts_once,
+    RoundTimesOut: tentative_reads::read_is_repeated_at_the_leader_if_no_follower_replies,
+    SlowRoundsAreAvoided: tentative_reads::slow_followers_stop_delaying_reads,
+    RoundsNeedEnoughFollowers:
+        tentative_reads::gateway_that_reaches_no_follower_lets_the_leader_confirm,
+    OnlyPlainClientGetsTentativeReplies:
+        tentative_reads::watch_survives_followers_that_do_not_reply,
     HangUpVoidsPostponedChunk: neighbors::postponed_write_is_void_if_its_client_has_disconnected,
     ReadPauseIsNotATimeout: neighbors::bulk_load_after_a_long_script_survives_a_half_close,
     HangUpInStallIsInDoubt:

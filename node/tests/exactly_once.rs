@@ -33,6 +33,7 @@ pub(crate) mod short_cuts;
 pub(crate) mod speculation;
 pub(crate) mod stalls;
 mod streams;
+pub(crate) mod tentative_reads;
 pub(crate) mod throttling;
 pub(crate) mod time;
 pub(crate) mod tracking;

@@ -141,6 +141,12 @@ impl Report {
                 self.metrics.count_reroute();
                 self.summary.get_or_insert_default().reroute_count += 1;
             }
+            Event::RoundFailed => self.limiter.log("failed round".to_owned(), |more| {
+                info!(
+                    "the followers did not confirm a read, or not in time; repeating it, and \
+                     leaving that to the leader for a while{more}"
+                );
+            }),
             Event::Settled { was_executed } => {
                 self.metrics.count_settled(was_executed);
                 self.summary.get_or_insert_default().settled_count += 1;

@@ -10,6 +10,7 @@
 //! nor anything after it.
 
 mod census;
+mod rounds;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -19,6 +20,7 @@ use bytes::{Buf, BufMut};
 
 pub use self::census::{GatewayReport, Introduction, MISSING_FIELD, Placement, Roster};
 pub use self::census::{obstacle_in, put_heartbeat};
+pub use self::rounds::{BallotId, Confirmation, Tentative};
 use super::command::{Command, put_word};
 
 /// The name of the command that carries a [`Request`] as its only argument.
@@ -237,6 +239,17 @@ pub enum Request {
         id: ChunkId,
         index: u8,
     },
+    /// With `Some`, lets the leader reply to the pending and the following commands before a quorum
+    /// has confirmed it ([`Frame::Tentative`]). The gateway's read round with this number starts after
+    /// all of them have arrived. There is no reply. Requires [`Capabilities::ROUNDS`].
+    AllowTentative(Option<u64>),
+    /// Turns a new connection into one for [`Request::Confirm`]. There is no reply on success. A node
+    /// of another cluster sends a rejection. Requires [`Capabilities::ROUNDS`].
+    Rounds {
+        cluster_uuid: String,
+    },
+    /// Asks a follower to take part in a read round. The reply is [`Frame::Confirmation`].
+    Confirm(u64),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -284,6 +297,8 @@ impl Capabilities {
     pub const BASIC: Capabilities = Capabilities(1);
     /// The node also supports [`Request::Blocks`], because store version 3 is in effect.
     pub const BLOCKS: Capabilities = Capabilities(2);
+    /// The node also takes part in a gateway's read rounds. A node that uses leases does not.
+    pub const ROUNDS: Capabilities = Capabilities(3);
 }
 
 impl Status {
@@ -359,6 +374,8 @@ pub enum Frame<'a> {
     },
     /// The subscriber's next frames are on its other connection. See [`Request::Join`].
     Switch,
+    Tentative(Tentative),
+    Confirmation(Confirmation),
     /// A RESP error line without a frame header, sent by a server that rejects the connection.
     Rejection(&'a [u8]),
 }
@@ -379,6 +396,8 @@ pub mod kind {
     pub const ROLL_CALL: u8 = b'G';
     pub const MULTICAST: u8 = b'N';
     pub const SWITCH: u8 = b'W';
+    pub const TENTATIVE: u8 = b'T';
+    pub const CONFIRMATION: u8 = b'F';
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -478,6 +497,8 @@ impl<'a> Frame<'a> {
                 (kind::MULTICAST, inner, tokens.as_flattened())
             }
             Frame::Switch => (kind::SWITCH, Vec::new(), b""),
+            Frame::Tentative(it) => (kind::TENTATIVE, encode(it), b""),
+            Frame::Confirmation(it) => (kind::CONFIRMATION, encode(it), b""),
             Frame::Rejection(line) => return out.put_slice(line),
         };
         out.put_slice(&header(kind, head.len() + rest.len()));
@@ -505,6 +526,8 @@ impl<'a> Frame<'a> {
             kind::ROLL_CALL => |mut body| decode(&mut body).map(Frame::RollCall),
             kind::MULTICAST => Frame::read_multicast,
             kind::SWITCH => |_| Some(Frame::Switch),
+            kind::TENTATIVE => |mut body| decode(&mut body).map(Frame::Tentative),
+            kind::CONFIRMATION => |mut body| decode(&mut body).map(Frame::Confirmation),
             b'-' => return Frame::take_rejection(input),
             _ => return Err(InvalidFrame),
         };

@@ -9,7 +9,7 @@ use crate::log::time::{Evidence, LogClock, LogTimeSample, OUTAGE_MS_MAX, Outage}
 
 /// If this process was paused for at least this long, a new leader may have been elected in the
 /// meantime.
-const PAUSE_US: u64 = 100_000;
+pub(super) const PAUSE_US: u64 = 100_000;
 /// For this long after a process pause, the node assumes that its information about the leader may
 /// be stale.
 const IGNORE_LEADER_US: u64 = 1_000_000;

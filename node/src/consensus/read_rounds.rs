@@ -1,12 +1,16 @@
 //! Confirms reads for the data thread. A leader that holds a lease passes the lease to the data thread.
 //! Otherwise each group of reads needs a *round*: a leader asks a quorum whether it is still the
 //! leader, or a follower asks the leader for the *read index*, a slot at or above every write that
-//! was acknowledged before the round started.
+//! was acknowledged before the round started. A gateway runs its own rounds, for which the data
+//! threads only need to know the ballot.
 
-use paxos::{Envelope, Message, Now, ReadId, Slot};
+use paxos::{Ballot, Envelope, Message, Now, ReadId, Slot};
+use rules::rule;
+use store::resp::gateway::BallotId;
 
 use super::Consensus;
-use crate::exchange::{Event, Lease};
+use super::log_time::PAUSE_US;
+use crate::exchange::{Event, Leadership, Lease};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadRounds {
@@ -37,7 +41,29 @@ impl ReadRounds {
     }
 }
 
+fn id_of(Ballot { configuration, round, node }: Ballot) -> BallotId {
+    BallotId(u128::from(configuration) << 96 | u128::from(round) << 32 | u128::from(node.0))
+}
+
 impl Consensus {
+    /// Returns `Some` if this node is the leader and the data thread has every chosen slot.
+    pub(super) fn leadership(&self, now: Now) -> Option<Leadership> {
+        let (ballot, needed_count) = self.replica.tentative_read()?;
+        let is_current = self.serving_leader(now) == Some(ballot)
+            && self.log.next == self.replica.first_unchosen();
+        Some(Leadership {
+            ballot: id_of(ballot),
+            needed_count: needed_count as u32,
+            clock: self.log_time.clock.filter(|_| is_current)?,
+            clock_until_us: rule!(PausedClockStampsNoRead, now.mono_us + PAUSE_US, instead_of = !0),
+        })
+    }
+
+    /// A node follows a leader only after it has passed fencing, so a stale disk confirms nothing.
+    pub(super) fn confirmed_ballot(&self, now: Now) -> Option<BallotId> {
+        self.serving_leader(now).filter(|ballot| self.replica.confirms(*ballot)).map(id_of)
+    }
+
     /// Returns this node's lease, if it is the leader and may serve reads locally.
     pub(super) fn lease(&self, now: Now) -> Option<Lease> {
         let ballot = self.serving_leader(now).filter(|leader| leader.node == self.replica.id())?;

@@ -123,6 +123,11 @@ pub struct Client {
     /// Whether this connection has only ever requested the node's status, like a gateway's
     /// heartbeat connection.
     pub is_heartbeat: bool,
+    /// Whether a gateway runs its read rounds on this connection. `is_heartbeat` is set too, but the
+    /// connection has neither the priority nor the rate limit of heartbeats.
+    pub carries_rounds: bool,
+    /// The gateway's read round that will confirm this connection's reads, if there is one.
+    pub(super) gateway_round: Option<u64>,
     /// Whether a gateway has ended this connection, and wants to use its socket for another client.
     pub is_released: bool,
     dirty: bool,

@@ -5,11 +5,13 @@
 //! output or error messages.
 
 use api::status::StandaloneGateway;
+use config::Reads;
 use rules::rule;
 use store::apply::{PUT_BACK_SINCE, SessionAction};
 use store::commands;
 use store::resp::gateway::{
-    Capabilities, ChunkId, Frame, Request, Resumption, Roster, Status, VERSION, obstacle_in,
+    BallotId, Capabilities, ChunkId, Confirmation, Frame, Request, Resumption, Roster, Status,
+    VERSION, obstacle_in,
 };
 use store::resp::{Command, Reply, longer_than};
 
@@ -22,6 +24,8 @@ use crate::status::metrics::Op;
 /// The error for an invalid `GATEWAY` request. It does not echo the argument, which may contain a
 /// session ID.
 const INVALID: &str = "ERR GATEWAY is only for `paxosctl gateway`";
+
+const OTHER_CLUSTER: &str = "this node belongs to another cluster";
 
 /// Maximum length of a gateway request. The limit is needed because a decoded list of short names
 /// uses several times its encoded length in memory.
@@ -69,7 +73,7 @@ impl Data {
                 self.standalone_gateways.note_obstacle(id, obstacle_in(command));
                 self.roll_call.note_heartbeat(id, &self.clients.table);
                 let status = self.status(with_commands);
-                self.clients.reply_to_heartbeat(id, status);
+                self.clients.reply_to_heartbeat(id, &Frame::Status(Box::new(status)));
             }
             Request::Introduce(introduction) if client.is_heartbeat => {
                 self.standalone_gateways.note(id, Some(introduction));
@@ -79,13 +83,25 @@ impl Data {
             }
             Request::Upstream { cluster_uuid, kind, .. } if client.is_new() => {
                 if rule!(UpstreamNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {
-                    return self.reject_gateway(id, "this node belongs to another cluster");
+                    return self.reject_gateway(id, OTHER_CLUSTER);
                 }
                 client.connection.become_upstream(kind);
+            }
+            Request::Rounds { cluster_uuid }
+                if client.is_new() && !client.connection.is_upstream() =>
+            {
+                if rule!(RoundsNameTheirCluster, cluster_uuid != self.profile.cluster_uuid) {
+                    return self.reject_gateway(id, OTHER_CLUSTER);
+                }
+                (client.is_heartbeat, client.carries_rounds) = (true, true);
+            }
+            Request::Confirm(round) if client.carries_rounds => {
+                self.gateway_rounds.push((id, round))
             }
             _ if !client.connection.is_upstream() => {
                 self.clients.reject(id, &Reply::error(INVALID))
             }
+            Request::AllowTentative(round) => client.gateway_round = round,
             Request::BreakWatch => self.clients.mark_watch_failed(id),
             Request::Release => {
                 let is_idle = !client.has_pending() && !client.has_unsent();
@@ -115,6 +131,8 @@ impl Data {
             Request::Upstream { .. }
             | Request::Resume(_)
             | Request::Report(_)
+            | Request::Rounds { .. }
+            | Request::Confirm(_)
             | Request::Introduce(_) => self.clients.reject(id, &Reply::error(INVALID)),
             Request::RollCall => {
                 let frame = Frame::RollCall(self.roll_call.reports(&self.clients.table));
@@ -150,6 +168,14 @@ impl Data {
         }
     }
 
+    /// `ballot` must have been taken from the consensus side after the requests arrived.
+    pub(super) fn reply_to_gateway_rounds(&mut self, ballot: Option<BallotId>) {
+        for (id, round) in self.gateway_rounds.drain(..) {
+            let confirmation = Confirmation { round, node: self.profile.node, ballot };
+            self.clients.reply_to_heartbeat(id, &Frame::Confirmation(confirmation));
+        }
+    }
+
     /// Returns the gateways that are not in the inventory, if they have changed since the last call.
     pub fn take_standalone_gateways(&mut self) -> Option<Vec<StandaloneGateway>> {
         self.standalone_gateways.take_changed(&self.clients.table)
@@ -163,7 +189,7 @@ impl Data {
         }
         for heartbeat in self.roll_call.note_direct_client(now_us) {
             let status = self.status(false);
-            self.clients.reply_to_heartbeat(heartbeat, status);
+            self.clients.reply_to_heartbeat(heartbeat, &Frame::Status(Box::new(status)));
         }
     }
 
@@ -232,6 +258,7 @@ impl Data {
             repeatable: if with_commands { commands::repeatable_names() } else { Vec::new() },
             shareable: if with_commands { commands::shareable_names() } else { Vec::new() },
             capabilities: match self.store.version() {
+                3.. if self.behaviour.reads != Reads::Lease => Capabilities::ROUNDS,
                 3.. => Capabilities::BLOCKS,
                 _ => Capabilities::BASIC,
             },

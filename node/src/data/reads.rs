@@ -1,7 +1,8 @@
 //! Linearizable reads, served from the local store without a log entry. A read must first be
 //! *confirmed*: the node ensures that its store contains all writes that were acknowledged before
-//! the read arrived. A leader's lease proves this immediately. Otherwise the consensus thread runs
-//! one *round* for all waiting reads. The read is then served (`confirmed_reads.rs`).
+//! the read arrived. A leader's lease proves this immediately. A gateway can check it while the
+//! read is being served. Otherwise the consensus thread runs one *round* for all waiting reads. The
+//! read is then served (`confirmed_reads.rs`).
 //!
 //! A confirmed read is stamped with the leader's clock. If it finds a key that has expired by that
 //! clock but not yet in the log, it waits for a time mark (a log entry with a new timestamp), so
@@ -15,11 +16,12 @@ use std::collections::BTreeMap;
 use config::Behaviour;
 use paxos::Now;
 use rules::rule;
+use store::resp::gateway::Tentative;
 
 use self::confirmed::ConfirmedReads;
 pub(super) use self::confirmed::{ReadPath, Wait, WaitingRead};
 use super::clients::{ClientId, ClientRequest, ClientTable, Clients, RequestId};
-use crate::exchange::Lease;
+use crate::exchange::{Leadership, Lease};
 
 #[derive(Debug, Default)]
 pub(super) struct PendingReads {
@@ -95,12 +97,51 @@ impl PendingReads {
         self.waiting.iter().all(|read| matches!(read.request, ClientRequest::Barrier))
     }
 
+    /// Treats the reads of the connections that allow tentative replies as confirmed, and tells their
+    /// gateways what to check. That includes their reads in earlier rounds, which must stay ahead.
+    pub(super) fn leave_to_gateways(
+        &mut self,
+        now: Now,
+        Leadership { ballot, needed_count, clock, .. }: Leadership,
+        clients: &mut ClientTable,
+    ) {
+        // A barrier or a blocking command may not lead to any reply. Both run alone on their
+        // connection.
+        let round_for = |read: &WaitingRead, clients: &ClientTable| {
+            let client = clients.get(read.id.client_id)?;
+            let is_alone = matches!(read.request, ClientRequest::Barrier)
+                || client.is_exclusive(read.id.sequence);
+            client.gateway_round.filter(|_| !is_alone)
+        };
+        if !self.waiting.iter().any(|read| round_for(read, clients).is_some()) {
+            return;
+        }
+        let (clock_ms, mut connections) = (clock.ms(now.mono_us), Vec::new());
+        let earlier =
+            self.in_rounds.values_mut().filter(|_| rule!(TentativeReadOvertakesNoRead, true));
+        for reads in earlier.chain([&mut self.waiting]) {
+            for read in reads.extract_if(.., |read| round_for(read, clients).is_some()) {
+                if connections.last().is_none_or(|(id, _)| *id != read.id.client_id) {
+                    connections.extend(round_for(&read, clients).map(|it| (read.id.client_id, it)));
+                }
+                let (path, accepted_us) = (ReadPath::Gateway, now.mono_us);
+                self.confirmed.push(WaitingRead { path, clock_ms, accepted_us, ..read });
+            }
+        }
+        for (id, round) in connections {
+            clients.mark_tentative(id, Tentative { round, ballot, needed_count });
+        }
+    }
+
     /// Confirms the waiting reads using the lease, or else starts a new round for all of them and
     /// returns its number.
     ///
     /// `now` is later than the reads' arrival. If the lease is valid at that time, no newer leader
     /// can have chosen a value before they arrived (PITFALLS 29).
     pub(super) fn confirm_waiting(&mut self, now: Now, lease: Option<Lease>) -> Option<u64> {
+        if self.waiting.is_empty() {
+            return None;
+        }
         for read in &mut self.waiting {
             read.accepted_us = now.mono_us;
         }

@@ -313,7 +313,9 @@ impl<'a> ConnectionTask<'a> {
     fn is_heartbeat(&self) -> bool {
         let DataThread { data, connections, .. } = &*self.handle.thread.borrow();
         match data.clients.table.get(self.id) {
-            Some(client) if !client.connection.is_unauthenticated() => client.is_heartbeat,
+            Some(client) if !client.connection.is_unauthenticated() => {
+                client.is_heartbeat && !client.carries_rounds
+            }
             _ => connections.is_heartbeat(self.id),
         }
     }
@@ -521,7 +523,8 @@ pub(super) fn parse_requests(
     if requests > 0 {
         connection.last_requests.set(requests as u32);
         connection.last_request_at.set(Instant::now());
-        if thread.data.clients.table.get(id).is_some_and(|client| client.is_heartbeat) {
+        if thread.data.clients.table.get(id).is_some_and(|it| it.is_heartbeat && !it.carries_rounds)
+        {
             thread.connections.note_heartbeat(id);
         }
         if thread.stopping_since_us.is_some() {

@@ -113,7 +113,7 @@ impl Metrics {
             (&table::PROPOSALS, &["chosen", "resent", "unknown", "refused"]),
             (&table::LIMIT_REJECTIONS, table::LIMITS),
             (&table::HELD_REQUESTS, table::HOLD_REASONS),
-            (&table::READS, &["lease", "quorum", "follower"]),
+            (&table::READS, &["lease", "quorum", "follower", "gateway"]),
             (&table::SUBSCRIBERS_CLOSED, &["gap", "memory"]),
         ] {
             for value in values {

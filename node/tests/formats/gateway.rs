@@ -2,8 +2,9 @@
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{
-    Capabilities, Chunk, ChunkId, Frame, GatewayReport, MulticastId, NAME, Placement, Position,
-    Request, Resumption, Roster, SessionId, Status, UpstreamKind, VERSION,
+    BallotId, Capabilities, Chunk, ChunkId, Confirmation, Frame, GatewayReport, MulticastId, NAME,
+    Placement, Position, Request, Resumption, Roster, SessionId, Status, Tentative, UpstreamKind,
+    VERSION,
 };
 
 use super::golden;
@@ -174,4 +175,31 @@ fn messages_for_multicast_connections_keep_their_format() {
     multicast.put(&mut bytes);
     assert_eq!(golden::hex(&bytes), "4e0d00000057000000000707070707070707");
     assert_eq!(Frame::take(&mut &bytes[..]), Ok(Some(multicast)));
+}
+
+#[test]
+fn messages_for_read_rounds_keep_their_format() {
+    for (request, hex) in [
+        (Request::AllowTentative(Some(2)), "13010200000000000000"),
+        (Request::Rounds { cluster_uuid: "c".to_owned() }, "140100000063"),
+        (Request::Confirm(2), "150200000000000000"),
+    ] {
+        assert_eq!(golden::hex(&borsh::to_vec(&request).unwrap()), hex);
+    }
+    let (round, ballot, ballot_hex) = (2, BallotId(5), format!("05{}", "00".repeat(15)));
+    for (frame, hex) in [
+        (
+            Frame::Tentative(Tentative { round, ballot, needed_count: 1 }),
+            format!("541c0000000200000000000000{ballot_hex}01000000"),
+        ),
+        (
+            Frame::Confirmation(Confirmation { round, node: 3, ballot: Some(ballot) }),
+            format!("461d00000002000000000000000300000001{ballot_hex}"),
+        ),
+    ] {
+        let mut bytes = Vec::new();
+        frame.put(&mut bytes);
+        assert_eq!(golden::hex(&bytes), hex);
+        assert_eq!(Frame::take(&mut &bytes[..]), Ok(Some(frame)));
+    }
 }

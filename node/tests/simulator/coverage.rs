@@ -83,6 +83,8 @@ rare! {
     LeaseRejected: "a read arrived while the leader had no lease",
     RoundRead: "a read was served after a quorum round, or in a batch",
     FollowerRead: "a follower served a read",
+    TentativeRead: "a leader replied to a read that its gateway confirms",
+    TentativeDiscarded: "a gateway discarded tentative replies",
     Queued: "a higher ballot had to wait for a lease to expire",
     TransactionDone: "a transaction was executed",
     TransactionAborted: "a transaction was aborted because a watched key had changed",

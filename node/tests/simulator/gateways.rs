@@ -178,6 +178,7 @@ impl Simulation {
             | Report::LeftInDoubt
             | Report::PopPutBack
             | Report::PopLost { .. } => return,
+            Report::RoundFailed => Some(Rare::TentativeDiscarded),
             Report::Settled { was_executed: true } => Some(Rare::SettledExecuted),
             Report::Settled { was_executed: false } => Some(Rare::SettledVoid),
             _ if self.plan.has_single_faults => None,

@@ -133,6 +133,7 @@ impl Simulation {
         self.coverage.add(Rare::RoundRead, result.counts.reads_served);
         self.coverage.add(Rare::LeaseRejected, result.reads_without_lease);
         self.coverage.add(Rare::FollowerRead, result.counts.reads_followed);
+        self.coverage.add(Rare::TentativeRead, result.counts.reads_tentative);
         self.watch_actors(node, result.has_installed);
         for (connection, bytes) in result.replies {
             if self.is_wire(connection) {

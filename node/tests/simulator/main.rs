@@ -48,6 +48,8 @@ mod seeds;
 mod setup;
 mod simulation;
 mod single_faults;
+#[cfg(debug_assertions)]
+mod tentative_reads;
 
 use std::ops::RangeInclusive;
 use std::sync::Mutex;

@@ -25,6 +25,7 @@ use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
 use crate::requests::{Pending, Requests};
+use crate::rounds::Rounds;
 use crate::search::Search;
 use crate::sent_chunk::{Delay, ReplyStatus, SentChunk};
 use crate::sessions::Sessions;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     pub(crate) sockets: Sockets,
     pub(crate) nodes: Nodes,
     pub(crate) sessions: Sessions,
+    pub(crate) rounds: Rounds,
     pub(crate) broadcast_pool: Pool,
     pub(crate) now_us: u64,
     pub(crate) stall: Stall,
@@ -396,6 +398,7 @@ impl Client {
             (Some(Awaited::Resume), Frame::Unknown) => {
                 self.try_other_node(b"", Reason::MissedMessages, shared);
             }
+            (_, Frame::Tentative(_)) => upstream.allowance.is_speculating |= self.chunk.is_some(),
             (_, Frame::Push(bytes)) => shared.sockets.send(self.socket, bytes),
             (_, Frame::Message(position, bytes)) => {
                 upstream.message_tick = Some(shared.nodes.current_tick());
@@ -495,6 +498,12 @@ impl Client {
             shared.sockets.report(Event::ClientClosed(Reason::CannotReroute));
             self.leave(shared);
         }
+    }
+
+    /// Call this when a read round has not confirmed the replies on the upstream connection. The node
+    /// may be healthy, so the next connection can go to it again.
+    pub(crate) fn discard_upstream(&mut self, shared: &mut Shared) {
+        self.is_unlisted |= self.close_upstream(shared).is_some();
     }
 
     /// Disconnects from a node that cannot serve this client, so that another node is tried. Closes

@@ -16,6 +16,8 @@ pub enum Event {
     },
     /// A client's upstream connection broke, or its node is considered lost.
     UpstreamLost,
+    /// A read round did not confirm the replies on an upstream connection.
+    RoundFailed,
     Settled {
         was_executed: bool,
     },

@@ -12,6 +12,7 @@ use crate::clients::Clients;
 use crate::events::{Condition, Event, Reason};
 use crate::multicasts::Multicasts;
 use crate::nodes::Nodes;
+use crate::rounds::{Outcome, Rounds};
 use crate::sessions::Sessions;
 use crate::shared_upstreams::SharedUpstreams;
 use crate::sockets::{Buffer, Output, Queued, Role, Socket, Sockets};
@@ -77,6 +78,7 @@ impl Gateway {
             sockets: Sockets::default(),
             nodes: Nodes::new(seeds, hold_us),
             sessions: Sessions::new(secret),
+            rounds: Rounds::default(),
             broadcast_pool: Pool::default(),
             now_us: 0,
             stall: Stall::default(),
@@ -106,6 +108,8 @@ impl Gateway {
                 self.change(socket, |it, shared| it.close(Some(Reason::ClusterReplaced), shared));
             }
         }
+        self.shared.rounds.tick(&self.shared.nodes, &mut self.shared.sockets);
+        self.end_rounds();
         self.shared_upstreams.tick(&mut self.clients, &mut self.shared);
         self.multicasts.tick(&mut self.clients, &mut self.shared);
         for socket in self.clients.sockets_where(|client| client.needs_tick(&self.shared.nodes)) {
@@ -157,14 +161,16 @@ impl Gateway {
         self.shared.nodes.set_seeds(seeds);
     }
 
-    /// Sends the commands that were held back to be batched on a shared upstream connection.
+    /// Sends the commands that were held back to be batched on a shared upstream connection, and
+    /// starts one read round for all new reads.
     pub fn flush(&mut self) {
         self.shared_upstreams.flush(&mut self.clients, &mut self.shared);
+        self.shared.rounds.flush(&self.shared.nodes, &mut self.shared.sockets);
     }
 
     /// Whether any new commands are waiting for [`Gateway::flush`].
     pub fn needs_flush(&self) -> bool {
-        !self.shared.offers.is_empty()
+        !self.shared.offers.is_empty() || self.shared.rounds.needs_flush()
     }
 
     pub fn accept(&mut self) -> Socket {
@@ -200,7 +206,8 @@ impl Gateway {
                 | Role::PreviousUpstream { .. }
                 | Role::IdleBroadcast
                 | Role::Multicast
-                | Role::Heartbeat,
+                | Role::Heartbeat
+                | Role::Rounds,
             )
             | None => false,
         }
@@ -224,6 +231,11 @@ impl Gateway {
 
     pub fn on_received(&mut self, now_us: u64, socket: Socket, bytes: &[u8]) {
         self.set_time(now_us);
+        self.receive(socket, bytes);
+        self.limit_memory();
+    }
+
+    fn receive(&mut self, socket: Socket, bytes: &[u8]) {
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |client, shared| {
                 shared.nodes.wake(&mut shared.sockets);
@@ -276,9 +288,32 @@ impl Gateway {
             }
             Some(Role::IdleBroadcast) => self.shared.sockets.close(socket),
             Some(Role::Heartbeat) => self.read_status(socket, bytes),
+            Some(Role::Rounds) => {
+                let result = read_frames(&mut self.shared, socket, bytes, |shared, frame| {
+                    shared.rounds.on_frame(socket, &frame, &shared.nodes, &mut shared.sockets);
+                });
+                let Shared { rounds, nodes, sockets, .. } = &mut self.shared;
+                if result.is_err() || sockets.buffered_bytes(socket) > STATUS_BYTES_MAX {
+                    rounds.disconnect(socket, nodes, sockets);
+                }
+                self.end_rounds();
+            }
             None => {}
         }
-        self.limit_memory();
+    }
+
+    /// Handles the frames that a read round has confirmed, and discards those that it has not.
+    fn end_rounds(&mut self) {
+        let Shared { rounds, nodes, sockets, now_us, .. } = &mut self.shared;
+        for (socket, outcome) in rounds.take_ended((*now_us, nodes.current_tick()), sockets) {
+            match (outcome, self.shared.sockets.role(socket)) {
+                (Outcome::Confirmed, _) => self.receive(socket, b""),
+                (Outcome::Failed, Some(Role::Upstream { client })) => {
+                    self.change(client, Client::discard_upstream);
+                }
+                (Outcome::Failed, _) => self.on_error(self.shared.now_us, socket, "it is deposed"),
+            }
+        }
     }
 
     /// Call this when a heartbeat socket has input and TCP has retransmitted a packet since its
@@ -332,7 +367,7 @@ impl Gateway {
     /// [`Condition::Unreachable`].
     pub fn on_error(&mut self, now_us: u64, socket: Socket, why: &str) {
         self.set_time(now_us);
-        let Shared { nodes, sockets, .. } = &mut self.shared;
+        let Shared { nodes, sockets, rounds, .. } = &mut self.shared;
         match sockets.role(socket) {
             Some(Role::Client) => {
                 sockets.close(socket);
@@ -352,6 +387,10 @@ impl Gateway {
             }
             Some(Role::Heartbeat) => {
                 nodes.disconnect(socket, Condition::Unreachable(why.to_owned()), sockets);
+            }
+            Some(Role::Rounds) => {
+                rounds.disconnect(socket, nodes, sockets);
+                self.end_rounds();
             }
             None => {}
         }
@@ -493,7 +532,7 @@ fn read(
     shared.sockets.swap_unread(socket, &mut unread);
 }
 
-/// Calls `handle` for each complete frame.
+/// Calls `handle` for each complete frame, up to the first that needs a read round.
 fn read_frames(
     shared: &mut Shared,
     socket: Socket,
@@ -504,9 +543,16 @@ fn read_frames(
     read(shared, socket, received, |shared, input| {
         let mut rest = input;
         loop {
+            let (used, time) =
+                (input.len() - rest.len(), (shared.now_us, shared.nodes.current_tick()));
             match Frame::take(&mut rest) {
+                Ok(Some(Frame::Tentative(it)))
+                    if !shared.rounds.admit(socket, it, time, &mut shared.sockets) =>
+                {
+                    return used;
+                }
                 Ok(Some(frame)) => handle(shared, frame),
-                Ok(None) => return input.len() - rest.len(),
+                Ok(None) => return used,
                 Err(error) => {
                     result = Err(error);
                     return input.len();

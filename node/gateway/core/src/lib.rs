@@ -23,7 +23,8 @@
 //!    element for it, the element is put back.
 //! 7. A write that has waited in an outage never starts. Its client is closed instead.
 //!
-//! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
+//! `client.rs` implements these rules, and `nodes.rs` decides which node to use. A read takes one
+//! round trip, because the gateway asks the followers itself (`rounds.rs`). Under load, short
 //! commands from many clients are batched together (`shared_upstreams.rs`), and many subscribers
 //! share one copy of a message (`multicasts.rs`). Commands such as `CLIENT LIST` go to all nodes
 //! (`broadcast.rs`), and fail if they cannot reach every client (`nodes/census.rs`). [`Gateway`] is
@@ -43,6 +44,7 @@ mod new_chunk;
 mod nodes;
 mod offers;
 mod requests;
+mod rounds;
 #[cfg(debug_assertions)]
 mod rule;
 mod search;

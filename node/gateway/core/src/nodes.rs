@@ -410,6 +410,35 @@ impl Nodes {
         socket
     }
 
+    pub(crate) fn connect_for_rounds(&self, key: NodeKey, sockets: &mut Sockets) -> Socket {
+        let cluster = self.cluster.as_ref().expect("a serving node has reported its cluster");
+        let socket = sockets.connect(Role::Rounds, &self.by_key[&key].address);
+        let request = Request::Rounds { cluster_uuid: cluster.cluster_uuid.clone() };
+        sockets.write(socket, |out| request.put(out));
+        socket
+    }
+
+    /// Returns the voters that can take part in read rounds, or none if the gateway is idle.
+    pub(crate) fn followers_for_rounds(&self) -> Vec<NodeKey> {
+        let Some(cluster) = self.cluster.as_ref().filter(|_| !self.is_idle()) else {
+            return Vec::new();
+        };
+        let followers = self.by_key.iter().filter(|(_, node)| {
+            node.condition == Condition::Follows
+                && node.capabilities >= Capabilities::ROUNDS
+                && node.id.is_some_and(|id| !cluster.learners.contains(&id))
+        });
+        followers.map(|(key, _)| *key).collect()
+    }
+
+    pub(crate) fn voter_count(&self) -> usize {
+        self.cluster.as_ref().map_or(0, |it| it.members.len().saturating_sub(it.learners.len()))
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeKey> {
+        self.leader
+    }
+
     fn serving(&self) -> impl Iterator<Item = NodeKey> {
         self.by_key.iter().filter(|(_, node)| node.condition.serves()).map(|(key, _)| *key)
     }

@@ -42,4 +42,12 @@ rules::names! {
     LostMulticastStopsPosition,
     HeldCloseEndsSubscriber,
     SlowSubscriberLeavesMulticast,
+    TentativeReplyIsHeld,
+    RoundStartsAfterRead,
+    RoundConfirmsOneBallot,
+    FollowerConfirmsOnce,
+    RoundTimesOut,
+    SlowRoundsAreAvoided,
+    RoundsNeedEnoughFollowers,
+    OnlyPlainClientGetsTentativeReplies,
 }

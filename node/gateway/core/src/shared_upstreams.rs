@@ -26,6 +26,7 @@ use crate::clients::Clients;
 use crate::new_chunk::{self, Form};
 use crate::nodes::NodeKey;
 use crate::offers::{Key, Kind, REPLY_BYTES_MAX};
+use crate::rounds::Allowance;
 use crate::sent_chunk::Delay;
 use crate::sockets::{Role, Socket};
 use crate::state::{Mode, is_error};
@@ -58,6 +59,7 @@ pub(crate) struct SharedUpstreams {
 struct SharedUpstream {
     key: Key,
     work: Work,
+    allowance: Allowance,
     /// The clients in the batch that are still waiting for a reply, in command order.
     clients: VecDeque<BatchMember>,
     /// When the connection last received input or started its current work.
@@ -171,6 +173,7 @@ impl SharedUpstreams {
         let upstream = SharedUpstream {
             key: key.clone(),
             work: Work::Handshake(count),
+            allowance: Allowance::default(),
             clients: VecDeque::new(),
             active_at_tick: shared.nodes.current_tick(),
             bytes: 0,
@@ -368,6 +371,9 @@ impl SharedUpstream {
             offers.pop_front();
         }
         shared.shared_count += count as u64;
+        let is_expected = std::mem::take(&mut self.allowance.is_speculating) || chunk_id.is_none();
+        let round = shared.rounds.allow(self.key.node, is_expected, &shared.nodes);
+        shared.sockets.write(socket, |out| self.allowance.update(round, out));
         let commands = self.clients.iter().flat_map(|member| {
             let client = clients.get(member.client).expect("the client just joined the batch");
             client.pending_commands().take(member.pending_count)
@@ -401,6 +407,9 @@ impl SharedUpstream {
             (Work::Open(session), Frame::End) => {
                 shared.sessions.put_back(ChunkId { session, number: 0 });
                 self.work = Work::Idle;
+            }
+            (Work::Reads | Work::Chunk { .. }, Frame::Tentative(_)) => {
+                self.allowance.is_speculating = true
             }
             (Work::Reads, Frame::Reply(reply)) => {
                 self.forward_reply(socket, Some(reply), clients, shared);

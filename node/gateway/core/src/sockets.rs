@@ -71,6 +71,8 @@ pub(crate) enum Role {
     SharedUpstream,
     Multicast,
     Heartbeat,
+    /// A connection to a follower, for read rounds.
+    Rounds,
 }
 
 impl Role {
@@ -80,7 +82,11 @@ impl Role {
         match self {
             Role::Client => 2,
             Role::PreviousUpstream { .. } | Role::Broadcast { .. } | Role::IdleBroadcast => 1,
-            Role::Upstream { .. } | Role::SharedUpstream | Role::Multicast | Role::Heartbeat => 0,
+            Role::Upstream { .. }
+            | Role::SharedUpstream
+            | Role::Multicast
+            | Role::Heartbeat
+            | Role::Rounds => 0,
         }
     }
 }
@@ -154,6 +160,8 @@ struct Connection {
     unread: Buffer,
     queued: Queued,
     may_read: bool,
+    /// Whether `unread` starts with frames that wait for a read round.
+    is_held: bool,
 }
 
 #[derive(Debug, Default)]
@@ -176,9 +184,11 @@ impl Sockets {
     pub(crate) fn add(&mut self, role: Role) -> Socket {
         self.descriptors += role.descriptors();
         let socket = self.new_id();
-        let (address, unsent, unread, queued) = Default::default();
-        self.open
-            .insert(socket, Connection { role, address, unsent, unread, queued, may_read: true });
+        let (address, unsent, unread, queued, is_held) = Default::default();
+        self.open.insert(
+            socket,
+            Connection { role, address, unsent, unread, queued, may_read: true, is_held },
+        );
         socket
     }
 
@@ -299,7 +309,14 @@ impl Sockets {
     }
 
     pub(crate) fn may_read(&self, socket: Socket) -> bool {
-        self.open.get(&socket).is_some_and(|connection| connection.may_read)
+        self.open.get(&socket).is_some_and(|connection| connection.may_read && !connection.is_held)
+    }
+
+    pub(crate) fn set_held(&mut self, socket: Socket, is_held: bool) {
+        let Some(connection) = self.open.get_mut(&socket) else { return };
+        if std::mem::replace(&mut connection.is_held, is_held) && !is_held {
+            self.outputs.push_back(Output::Read(socket));
+        }
     }
 
     pub(crate) fn set_may_read(&mut self, socket: Socket, may_read: bool) {

@@ -9,6 +9,7 @@ use rules::rule;
 
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
+use crate::rounds::Allowance;
 use crate::sockets::{Socket, Sockets, put_command};
 use crate::state::{Mode, State};
 
@@ -36,6 +37,7 @@ pub(crate) struct Upstream {
     /// The tick at which a Pub/Sub message last arrived.
     pub(crate) message_tick: Option<u64>,
     pub(crate) membership: Option<Membership>,
+    pub(crate) allowance: Allowance,
 }
 
 /// What the subscribers on one multicast connection have in common.
@@ -112,6 +114,7 @@ impl Upstream {
             is_in_multi: false,
             message_tick: None,
             membership: None,
+            allowance: Allowance::default(),
         }
     }
 

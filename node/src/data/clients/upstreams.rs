@@ -6,7 +6,7 @@
 //! gateway disconnects the client too.
 
 use rules::rule;
-use store::resp::gateway::{Frame, Status, UpstreamKind};
+use store::resp::gateway::{Frame, Tentative, UpstreamKind};
 
 use super::{Client, ClientId, ClientTable, Clients, RequestId};
 use crate::status::metrics::{Code, Op};
@@ -69,9 +69,9 @@ impl Clients {
         self.complete_frames(id, vec![encode_frame(frame)]);
     }
 
-    /// Replies to a gateway's heartbeat. The metrics do not count it as a request.
-    pub(in crate::data) fn reply_to_heartbeat(&mut self, id: ClientId, status: Status) {
-        let (now_us, frame) = (self.table.now_us, encode_frame(&Frame::Status(Box::new(status))));
+    /// Replies to a gateway's heartbeat or read round. The metrics do not count it as a request.
+    pub(in crate::data) fn reply_to_heartbeat(&mut self, id: ClientId, frame: &Frame<'_>) {
+        let (now_us, frame) = (self.table.now_us, encode_frame(frame));
         self.table.change(id, |client| {
             client.is_heartbeat |= client.is_new() && !client.connection.is_upstream();
             let sequence = client.add_internal_request(Op::Local, now_us, 0);
@@ -91,6 +91,15 @@ impl ClientTable {
         if self.is_upstream(id) {
             self.change(id, |client| client.push_verbatim(&encode_frame(frame)));
         }
+    }
+
+    /// Sends [`Frame::Tentative`] ahead of the replies to all pending requests.
+    pub(in crate::data) fn mark_tentative(&mut self, id: ClientId, tentative: Tentative) {
+        self.add_output(id, |client| {
+            if !client.drops_replies {
+                client.replies.ready.push(encode_frame(&Frame::Tentative(tentative)));
+            }
+        });
     }
 
     /// Closes an upstream connection once the frames that are ready have been sent, so that the

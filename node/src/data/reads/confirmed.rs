@@ -53,6 +53,8 @@ pub(in crate::data) enum ReadPath {
     Lease,
     /// By this follower's read index request to the leader.
     Follower,
+    /// By a gateway's own round, after this leader has replied.
+    Gateway,
 }
 
 /// What a connection's next read is waiting for. Each variant has a queue in [`ConfirmedReads`].

@@ -41,6 +41,9 @@ pub(crate) struct Rig {
     pub(crate) delayed: Vec<Socket>,
     /// Whether new multicast connections are held back, so that no subscriber can join them.
     pub(crate) delays_multicasts: bool,
+    /// Whether the followers' replies in read rounds are held back.
+    pub(crate) delays_rounds: bool,
+    pub(crate) failed_round_count: usize,
     /// Every multicast connection that the gateway has opened.
     pub(crate) multicasts: Vec<Socket>,
     /// The bytes that the client has received.
@@ -68,7 +71,9 @@ struct Wire {
     index: usize,
     id: ClientId,
     unread: Vec<u8>,
+    /// Also true if `carries_rounds`.
     is_heartbeat: bool,
+    carries_rounds: bool,
     /// Whether the gateway has closed the connection. The node still reads what was already sent.
     is_closed_by_gateway: bool,
 }
@@ -91,6 +96,8 @@ impl Rig {
             stalled: None,
             delayed: Vec::new(),
             delays_multicasts: false,
+            delays_rounds: false,
+            failed_round_count: 0,
             multicasts: Vec::new(),
             client_reads: true,
             received: Vec::new(),
@@ -363,6 +370,7 @@ impl Rig {
                     }
                 }
                 Output::Event(Event::Settled { .. }) => self.settled_count += 1,
+                Output::Event(Event::RoundFailed) => self.failed_round_count += 1,
                 Output::Event(Event::LeftInDoubt) => self.doubt_count += 1,
                 Output::Event(Event::PopLost { why }) => self.lost_pops.push(why),
                 Output::Read(_) | Output::Event(_) => {}
@@ -378,7 +386,9 @@ impl Rig {
             requests.push(Request::read(parsed.command));
             unsent = &unsent[parsed.consumed..];
         }
-        let is_heartbeat = matches!(requests.first(), Some(Some(Request::Status { .. })));
+        let carries_rounds = matches!(requests.first(), Some(Some(Request::Rounds { .. })));
+        let is_heartbeat =
+            carries_rounds || matches!(requests.first(), Some(Some(Request::Status { .. })));
         if matches!(requests.last(), Some(Some(Request::Multicast(_)))) {
             self.multicasts.push(socket);
             self.delayed.extend(self.delays_multicasts.then_some(socket));
@@ -389,7 +399,14 @@ impl Rig {
         let id = self.cluster.client(index);
         self.wires.insert(
             socket,
-            Wire { index, id, unread: Vec::new(), is_heartbeat, is_closed_by_gateway: false },
+            Wire {
+                index,
+                id,
+                unread: Vec::new(),
+                is_heartbeat,
+                carries_rounds,
+                is_closed_by_gateway: false,
+            },
         );
     }
 
@@ -415,7 +432,7 @@ impl Rig {
     }
 
     fn read(&mut self, socket: Socket) -> bool {
-        let Wire { index, id, is_closed_by_gateway, .. } = self.wires[&socket];
+        let Wire { index, id, is_closed_by_gateway, carries_rounds, .. } = self.wires[&socket];
         let data = &mut self.cluster.nodes[index].data;
         if self.stalled == Some(index) {
             return false;
@@ -425,7 +442,10 @@ impl Rig {
             self.wires.remove(&socket);
             return false;
         }
-        if self.delayed.contains(&socket) || !self.gateway.may_read(socket) {
+        if self.delayed.contains(&socket)
+            || (self.delays_rounds && carries_rounds)
+            || !self.gateway.may_read(socket)
+        {
             return false;
         }
         let client = data.clients.table.get_mut(id).expect("the client is connected");

@@ -98,7 +98,7 @@ pub(super) fn run(run: &mut Run) {
         run.rig.cluster.send(leader, watcher, "WATCH k l s z h x");
         for _ in 0..16 {
             run.rig.send("RPOP empty");
-            run.steps(1);
+            run.steps(2);
         }
         let count = run.random.random_range(1..=2);
         let lines = Vec::from_iter((0..count).map(|_| run.pick(COMMANDS))).join("; ");
@@ -106,11 +106,11 @@ pub(super) fn run(run: &mut Run) {
         run.steps(1);
         let (slot, received_bytes) = (next_slot(&run.rig), run.rig.received.len());
         run.rig.send(&lines);
-        run.steps(1);
+        run.steps(3);
         let reply = &run.rig.received[received_bytes..];
         let is_executed = reply.first().is_some_and(|it| !b"+-".contains(it));
         run.use_count += usize::from(is_executed && next_slot(&run.rig) == slot);
-        run.steps(8);
+        run.steps(6);
         run.rig.cluster.send(leader, watcher, "MULTI; DBSIZE; EXEC");
         run.end_round(ROUND_MS);
 

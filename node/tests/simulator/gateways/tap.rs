@@ -25,7 +25,8 @@ impl Tap {
         let (mut parser, limits) =
             (RequestParser::default(), RequestLimits::authenticated(1 << 20));
         while let Some(parsed) = parser.parse(bytes, &limits).expect("a gateway speaks RESP") {
-            if let Some(request) = Request::read(parsed.command) {
+            let request = Request::read(parsed.command);
+            if let Some(request) = request.filter(|it| !matches!(it, Request::AllowTentative(_))) {
                 self.is_shared |=
                     matches!(request, Request::Upstream { kind: UpstreamKind::Shared, .. });
                 self.request = Some(request);

@@ -76,6 +76,11 @@ impl Client {
     fn send_on_own_upstream(&mut self, shared: &mut Shared) {
         let has_access = self.has_access(shared);
         let upstream = self.upstream.as_mut().expect("the caller has an upstream connection");
+        // A failed read round closes the connection, which the client must not notice. `self.state`
+        // does not reflect the commands in flight, but those that change it have ended the allowance.
+        let mut may_be_tentative = has_access
+            && self.state.reroutes_transparently()
+            && (upstream.awaited.is_empty() || upstream.allowance.is_given());
         while upstream.awaited.len() < PLAIN_MAX
             && let Some(command) = self.requests.get(upstream.awaited.len())
         {
@@ -105,9 +110,13 @@ impl Client {
                 let unsent = self.requests.iter().take(self.further_count_max);
                 let count = new_chunk::further_count(unsent, shared.nodes.further_bytes_max());
                 if count > 0 {
-                    return self.send_chunk(Form::Blocks, count, shared);
+                    return self.send_chunk(Form::Blocks, count, may_be_tentative, shared);
                 }
             }
+            may_be_tentative = required!(
+                OnlyPlainClientGetsTentativeReplies,
+                may_be_tentative && effect == Effect::None
+            );
             let may_write = match effect {
                 Effect::None => !upstream.is_in_multi && !shared.nodes.is_repeatable(command),
                 _ => effect == Effect::Exec,
@@ -122,7 +131,7 @@ impl Client {
                     let following = self.requests.iter().skip(upstream.awaited.len() + 1);
                     let count =
                         new_chunk::further_count(following.take(self.further_count_max), bytes_max);
-                    return self.send_chunk(Form::Command, 1 + count, shared);
+                    return self.send_chunk(Form::Command, 1 + count, may_be_tentative, shared);
                 }
             }
             match effect {
@@ -130,13 +139,23 @@ impl Client {
                 Effect::Discard | Effect::Reset => upstream.is_in_multi = false,
                 _ => {}
             }
+            // A command without arguments, such as `PING`, seldom reads data.
+            let allow = || shared.rounds.allow(upstream.node, command.len() > 1, &shared.nodes);
+            let round = may_be_tentative.then(allow).flatten();
+            shared.sockets.write(upstream.socket, |out| upstream.allowance.update(round, out));
             upstream.send(command, Awaited::Plain, &mut shared.sockets);
         }
     }
 
     /// Sends the next `count` commands as a chunk (a numbered group). If no deduplication session
     /// is free, asks the node to open one instead.
-    fn send_chunk(&mut self, form: Form, count: usize, shared: &mut Shared) {
+    fn send_chunk(
+        &mut self,
+        form: Form,
+        count: usize,
+        may_be_tentative: bool,
+        shared: &mut Shared,
+    ) {
         assert!(
             self.chunk.is_none(),
             "a chunk was sent while the outcome of the previous one was unknown"
@@ -154,7 +173,13 @@ impl Client {
         let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);
         let chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
         let commands = self.requests.iter().skip(upstream.awaited.len()).take(count);
-        shared.sockets.write(upstream.socket, |out| new_chunk::put(out, form, chunk, commands));
+        let is_expected = std::mem::take(&mut upstream.allowance.is_speculating);
+        let allow = || shared.rounds.allow(upstream.node, is_expected, &shared.nodes);
+        let round = may_be_tentative.then(allow).flatten();
+        shared.sockets.write(upstream.socket, |out| {
+            upstream.allowance.update(round, out);
+            new_chunk::put(out, form, chunk, commands);
+        });
         upstream.awaited.push_back(Awaited::Chunk(form));
         self.chunk = Some(SentChunk::own(id, count));
     }
