@@ -58,6 +58,8 @@ pub struct LoadedNode {
     pub snapshots: Vec<(Slot, u64)>,
     /// Bytes of journal records that no snapshot covers.
     pub uncovered_bytes: u64,
+    /// How long loading took, if the caller has measured it.
+    pub took: std::time::Duration,
     /// Each peer's durable promise and last slot, as recorded in this node's journal.
     pub peer_disks: Vec<PeerDisk>,
     /// The names of the corrupt files. The caller replaces them with
@@ -113,6 +115,7 @@ pub fn load(params: LoadParams, now: Now, on_read: &mut dyn FnMut(usize)) -> Res
         snapshot_below,
         snapshots,
         uncovered_bytes: outline.uncovered_bytes,
+        took: Default::default(),
         peer_disks: outline.peer_disks.into_values().collect(),
         corrupt_files,
     })

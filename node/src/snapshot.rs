@@ -133,6 +133,8 @@ enum Check {
 
 struct Writing {
     below: Slot,
+    /// Whether it only shortens the replay (`schedule.rs`).
+    is_extra: bool,
     store_version: u32,
     /// Statistics for the store copy that the snapshot thread is writing.
     copy: StoreStats,
@@ -204,6 +206,12 @@ impl Snapshots {
         self
     }
 
+    /// Sets how long the startup took to load the data. The next one would repeat that work.
+    pub fn with_load_time(mut self, took: Duration) -> Snapshots {
+        self.schedule.replay_s = took.as_secs_f64();
+        self
+    }
+
     /// Sets how many bytes of memory the log may use.
     pub fn with_log_bytes_max(mut self, log_bytes_max: u64) -> Snapshots {
         self.log_share = LogMemoryBudget::new(log_bytes_max, self.schedule.every_bytes);
@@ -248,6 +256,7 @@ impl Snapshots {
         journal_bytes: u64,
     ) {
         self.schedule.note_journal(journal_bytes);
+        self.schedule.note_applied(self.metrics.apply_seconds.get_sample_sum());
         let was_full = std::mem::replace(&mut self.is_full, consensus.is_full());
         if self.is_full && !was_full {
             self.submit(SnapshotTask::Remove { below: None });
@@ -434,9 +443,9 @@ impl Snapshots {
     /// Registers a complete snapshot, then trims the log entries covered by the second newest
     /// snapshot, except those that a lagging peer still needs.
     fn register_snapshot(&mut self, below: Slot, bytes: u64, consensus: &mut Consensus) {
-        let store_version = match self.writing.take_if(|writing| writing.below == below) {
-            Some(writing) => Some(writing.store_version),
-            None => file::store_version_of(&*self.disk, below),
+        let (store_version, is_extra) = match self.writing.take_if(|it| it.below == below) {
+            Some(writing) => (Some(writing.store_version), writing.is_extra),
+            None => (file::store_version_of(&*self.disk, below), false),
         };
         self.kept.insert(below, CompleteFile { bytes, check: Check::Missing, store_version });
         // If an unreadable file had the same name, the new file has replaced it.
@@ -447,8 +456,15 @@ impl Snapshots {
         }
         self.submit(SnapshotTask::Forget { below });
         self.remove_old_snapshots();
+        if rule!(ExtraSnapshotTrimsNothing, is_extra) {
+            return;
+        }
+        let previous = self.schedule.last_regular.replace(below);
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
+        let second = previous
+            .filter(|_| rule!(TrimStopsAtSecondSnapshot, true))
+            .map_or(second, |it| it.min(second));
         let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
         let (replica, output) = consensus.replica_mut();
         self.submit(SnapshotTask::Free(replica.trim(first_kept, output)));
@@ -511,7 +527,10 @@ impl Snapshots {
                     || self.schedule.has_grown_enough(self.sizes(consensus), &*self.disk)
             }
         };
-        if !is_due {
+        let is_replay_long = self.schedule.retry_us.is_none()
+            && !consensus.is_full()
+            && rule!(LongReplayGetsSnapshot, self.schedule.is_replay_long(self.sizes(consensus)));
+        if !is_due && !is_replay_long {
             return;
         }
         if consensus.first_undelivered() <= self.newest_below() {
@@ -526,11 +545,16 @@ impl Snapshots {
             }
             return;
         }
-        self.schedule.snapshot_begins(now.mono_us + RETRY_US);
+        let is_extra = !is_due && self.schedule.last_regular.is_some();
+        if !is_extra {
+            self.schedule.snapshot_begins(now.mono_us + RETRY_US);
+        }
+        self.schedule.replay_s = 0.0;
         consensus.begin_snapshot();
         self.log_share.snapshot_begins();
         let (below, copy) = (consensus.first_undelivered(), consensus.report.store);
-        self.writing = Some(Writing { below, store_version, copy, written_bytes: Arc::default() });
+        self.writing =
+            Some(Writing { below, is_extra, store_version, copy, written_bytes: Arc::default() });
     }
 }
 

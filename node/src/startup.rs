@@ -288,8 +288,16 @@ impl Storage {
         log_bytes_max: u64,
         first_store_version: u32,
     ) -> Result<(Storage, Engine)> {
-        let LoadedNode { journal, log, engine, snapshots, uncovered_bytes, corrupt_files, .. } =
-            loaded;
+        let LoadedNode {
+            journal,
+            log,
+            engine,
+            snapshots,
+            uncovered_bytes,
+            took,
+            corrupt_files,
+            ..
+        } = loaded;
         let (behaviour, snapshot_disk) = (&config.behaviour, || Arc::clone(&disks.snapshots));
         let mut scrubber = Scrubber::new(config, journal.reader(), snapshot_disk(), clock::now())?;
         let wake = Arc::new(Notify::new());
@@ -308,6 +316,7 @@ impl Storage {
         tasks.start_thread(snapshot_disk(), Some(keeper), Arc::clone(&wake))?;
         let mut snapshots = snapshots
             .with_uncovered_bytes(uncovered_bytes)
+            .with_load_time(took)
             .with_log_bytes_max(log_bytes_max)
             .with_first_store_version(first_store_version);
         scrubber.repair(corrupt_files, &mut snapshots, &engine.replica);
@@ -525,6 +534,7 @@ fn load(
     if let Err(error) = first_members::write(&config.data_dir, owner, &members) {
         tracing::warn!("{error:#}; will retry at the next startup");
     }
+    start.took = started.elapsed();
     let engine = &start.engine;
     // Persist the lease duration before the node grants any lease, because it must honor its leases
     // after a restart.
@@ -535,7 +545,7 @@ fn load(
         first_unchosen = %engine.replica.first_unchosen(),
         promised = %engine.replica.promised(),
         keys = engine.data.store.len(),
-        ms = started.elapsed().as_millis() as u64,
+        ms = start.took.as_millis() as u64,
         "loaded the data from disk"
     );
     Ok(start)

@@ -45,6 +45,33 @@ pub(crate) fn corrupt_newest_snapshot_loses_no_slot() {
     assert_eq!(follower.node.data.store.state_hash(), hash);
 }
 
+/// Entries that are short but slow, such as calls of scripts, hardly grow the journal.
+#[test]
+pub(crate) fn slow_entries_get_a_snapshot_that_trims_nothing() {
+    let mut follower = Follower::new();
+    let learn = |follower: &mut Follower, slots, took_s| {
+        follower.learn(slots);
+        follower.metrics.apply_seconds.observe(took_s);
+        (0..100).for_each(|_| assert!(follower.run_tasks().expect("the disk is healthy")));
+        let files = follower.snapshot_disk.list().expect("list");
+        let slots = files.iter().filter_map(|name| name.strip_prefix("snapshot-")?.parse().ok());
+        (slots.max().map(Slot), follower.node.replica.first_available())
+    };
+    let untrimmed = follower.node.replica.first_available();
+    assert_eq!(learn(&mut follower, 1..11, 1.5), (None, untrimmed));
+    assert_eq!(learn(&mut follower, 11..21, 0.6), (Some(Slot(21)), untrimmed));
+    assert_eq!(learn(&mut follower, 21..31, 1.5), (Some(Slot(21)), untrimmed));
+    assert_eq!(learn(&mut follower, 31..41, 0.6), (Some(Slot(41)), untrimmed));
+    assert_eq!(learn(&mut follower, 41..51, 2.5), (Some(Slot(51)), untrimmed));
+
+    // The journal's growth trims as far as it would without the two extra snapshots.
+    follower.learn(51..61);
+    follower.take_snapshot();
+    assert_eq!(follower.node.replica.first_available(), Slot(21));
+    let state = follower.state();
+    assert_eq!(follower.restart().state(), state);
+}
+
 /// PITFALLS 6: the log and the snapshots are on one disk. A node writes a snapshot, or installs one
 /// from a peer, and then trims its log. The test simulates a crash after each write, each fsync and
 /// each directory change.

@@ -2,8 +2,18 @@
 //!
 //! A snapshot is due when the journal has grown by the size of the data, so snapshots write about
 //! as much as the journal does, regardless of the data size. On a small disk, they are due earlier.
+//!
+//! A few bytes of log, such as a script's name, can take long to apply. *Extra* snapshots bound the
+//! time that a restart spends on that. They do not trim the log, because a follower that is only
+//! seconds behind would then need a snapshot.
 
 use journal::Disk;
+use paxos::Slot;
+
+/// An extra snapshot is due when the log since the last snapshot took this long to apply. With more
+/// data, it waits one second for each [`DATA_BYTES_PER_S`], which keeps its share of the work small.
+const REPLAY_S_MIN: f64 = 2.0;
+const DATA_BYTES_PER_S: f64 = 10e6;
 
 /// The inputs to the snapshot schedule, in bytes.
 #[derive(Clone, Copy)]
@@ -28,7 +38,7 @@ pub(super) struct Schedule {
     pub(super) every_bytes: u64,
     /// Bytes written to the journal since the node started.
     journal_bytes: u64,
-    /// Journal growth since the last snapshot started.
+    /// Journal growth since the last regular snapshot started.
     pub(super) grown_bytes: u64,
     /// Free disk space is checked again when `grown_bytes` reaches this value.
     next_check_bytes: u64,
@@ -37,6 +47,13 @@ pub(super) struct Schedule {
     pub(super) retry_us: Option<u64>,
     /// While the disk is full, the node writes extra snapshots, but none before this time.
     pub(super) full_again_us: u64,
+    /// Time spent applying the log since the node started.
+    applied_s: f64,
+    /// Time spent applying the log since the last snapshot started.
+    pub(super) replay_s: f64,
+    /// The last snapshot of this process that was not an extra one. The first one never is, or a node
+    /// that restarts often would never trim its log.
+    pub(super) last_regular: Option<Slot>,
 }
 
 impl Schedule {
@@ -47,6 +64,14 @@ impl Schedule {
     pub(super) fn note_journal(&mut self, journal_bytes: u64) {
         self.grown_bytes += journal_bytes.saturating_sub(self.journal_bytes);
         self.journal_bytes = journal_bytes;
+    }
+
+    pub(super) fn note_applied(&mut self, applied_s: f64) {
+        self.replay_s += applied_s - std::mem::replace(&mut self.applied_s, applied_s);
+    }
+
+    pub(super) fn is_replay_long(&self, sizes: Sizes) -> bool {
+        self.replay_s >= REPLAY_S_MIN.max(sizes.data as f64 / DATA_BYTES_PER_S)
     }
 
     pub(super) fn has_grown_enough(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {

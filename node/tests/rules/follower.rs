@@ -61,6 +61,7 @@ pub struct Follower {
     pub tasks: WorkerQueues,
     pub files: Files,
     pub journal_bytes: u64,
+    pub metrics: Arc<Metrics>,
     /// What the node knows about its peers' disks.
     pub disks: PeerDisks,
 }
@@ -116,7 +117,7 @@ impl Follower {
         let metrics = Arc::new(Metrics::new("0", "0"));
         let shared: Arc<dyn Disk> = Arc::new(snapshot_disk.clone());
         let (mut snapshots, tasks) =
-            Snapshots::new(Arc::clone(&shared), EVERY_BYTES, start.snapshots, metrics);
+            Snapshots::new(Arc::clone(&shared), EVERY_BYTES, start.snapshots, Arc::clone(&metrics));
         if !start.corrupt_files.is_empty() {
             snapshots.renew(&start.engine.replica);
         }
@@ -133,6 +134,7 @@ impl Follower {
             sent: Vec::new(),
             files: Files::new(shared),
             journal_bytes: 0,
+            metrics,
             disks: PeerDisks { changed: Vec::new(), all: start.peer_disks },
         })
     }

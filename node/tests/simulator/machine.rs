@@ -346,6 +346,7 @@ impl Machine {
             snapshots: older_backup,
             snapshot_below,
             uncovered_bytes,
+            took: _,
             peer_disks,
             found,
             corrupt_files,
