@@ -353,7 +353,9 @@ impl Acceptor {
     }
 
     pub(crate) fn memory_from(&self, slot: Slot) -> u64 {
-        let slot = slot.max(self.entries.keys().next().copied().unwrap_or(slot));
+        if self.entries.keys().next().is_none_or(|first| slot <= *first) {
+            return self.size.total;
+        }
         let (next, bytes) = self.size.bytes_after(slot);
         let before = self.entries.range(slot..next).map(|(_, entry)| entry_bytes(&entry.value));
         bytes + before.sum::<u64>()
@@ -362,7 +364,7 @@ impl Acceptor {
     /// Returns the slot at which the log's tail starts. The tail is the longest run of entries that
     /// ends just before `below` and uses at most `tail_bytes` of memory.
     pub(crate) fn start_of_tail(&self, below: Slot, tail_bytes: u64) -> Slot {
-        let mut bytes = self.memory_from(Slot::FIRST) - self.memory_from(below.max(Slot::FIRST));
+        let mut bytes = self.size.total - self.memory_from(below);
         let mut start = Slot::FIRST;
         for (slot, entry) in &self.entries {
             if bytes <= tail_bytes {

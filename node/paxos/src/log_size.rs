@@ -15,17 +15,22 @@ pub fn entry_bytes(value: &Value) -> u64 {
     ENTRY_BYTES + value.len_bytes() as u64
 }
 
-/// The total size of the entries in each section of `SECTION_SLOTS` slots, keyed by the section's
-/// first slot.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogSize(BTreeMap<Slot, u64>);
+pub(crate) struct LogSize {
+    /// The size of the entries in each section of `SECTION_SLOTS` slots, keyed by its first slot.
+    sections: BTreeMap<Slot, u64>,
+    /// The sum of all sections. A node needs it in every iteration.
+    pub(crate) total: u64,
+}
 
 impl LogSize {
     /// Adds `value`'s size to the total for `slot`'s section, and subtracts the size of `previous`,
     /// the value that it replaces.
     pub(crate) fn add(&mut self, slot: Slot, value: &Value, previous: Option<&Value>) {
-        let bytes = self.0.entry(Slot(slot.0 - slot.0 % SECTION_SLOTS)).or_default();
-        *bytes = (*bytes + entry_bytes(value)).saturating_sub(previous.map_or(0, entry_bytes));
+        let section = self.sections.entry(Slot(slot.0 - slot.0 % SECTION_SLOTS)).or_default();
+        for bytes in [section, &mut self.total] {
+            *bytes = (*bytes + entry_bytes(value)).saturating_sub(previous.map_or(0, entry_bytes));
+        }
     }
 
     /// Subtracts the sizes of the entries below `first_kept`. `removed` yields those entries in
@@ -36,9 +41,12 @@ impl LogSize {
         removed: impl Iterator<Item = (Slot, &'a Value)>,
     ) {
         let section = Slot(first_kept.0 - first_kept.0 % SECTION_SLOTS);
-        self.0 = self.0.split_off(&section);
+        while let Some(first) = self.sections.first_entry().filter(|it| *it.key() < section) {
+            self.total -= first.remove();
+        }
         for (_, value) in removed.take_while(|(slot, _)| *slot >= section) {
-            *self.0.get_mut(&section).expect("the entry was counted") -= entry_bytes(value);
+            *self.sections.get_mut(&section).expect("the entry was counted") -= entry_bytes(value);
+            self.total -= entry_bytes(value);
         }
     }
 
@@ -46,7 +54,7 @@ impl LogSize {
     /// there on. The caller adds the few remaining entries in `slot`'s own section.
     pub(crate) fn bytes_after(&self, slot: Slot) -> (Slot, u64) {
         let next = Slot((slot.0 - slot.0 % SECTION_SLOTS).saturating_add(SECTION_SLOTS));
-        (next, self.0.range(next..).map(|(_, bytes)| bytes).sum())
+        (next, self.sections.range(next..).map(|(_, bytes)| bytes).sum())
     }
 }
 

@@ -33,9 +33,9 @@ impl Replica {
         self.journal.evictable = (self.journal.written, self.journal.chosen_below);
         let below = tail_start.min(evictable_below);
         if below > Slot::FIRST {
-            let bytes = self.log_memory_bytes() - self.acceptor.memory_from(below);
+            let bytes_before = self.log_memory_bytes();
             self.acceptor.trim(below);
-            self.evicted.extend(below, bytes);
+            self.evicted.extend(below, bytes_before - self.log_memory_bytes());
         }
     }
 

@@ -217,7 +217,7 @@ impl Replica {
         self.evicted.bytes_from(slot) + self.acceptor.memory_from(slot)
     }
 
-    /// Returns the approximate memory used by the log. Inspects only a few entries.
+    /// Returns the approximate memory used by the log.
     pub fn log_memory_bytes(&self) -> u64 {
         self.acceptor.memory_from(Slot::FIRST)
     }
