@@ -169,7 +169,10 @@ impl<'a> Args<'a> {
     /// Returns the next argument in lowercase, for matching against option names. The result is
     /// truncated to 16 bytes, so all option names must be shorter than that.
     pub fn keyword(&mut self) -> Option<SmallVec<[u8; 16]>> {
-        Some(self.next()?.iter().take(16).map(u8::to_ascii_lowercase).collect())
+        let word = self.next()?;
+        let mut keyword = SmallVec::from_slice(&word[..word.len().min(16)]);
+        keyword.make_ascii_lowercase();
+        Some(keyword)
     }
 
     /// Consumes the next argument and returns true if it is the option `name`.

@@ -15,6 +15,7 @@ use super::reads::{Wait, WaitingRead};
 use super::speculation::is_speculative;
 use crate::log::batch::Mode;
 use store::activity::CallLog;
+use store::apply::PREFETCH_BATCH_SIZE;
 use store::resp::{Args, Reply, ReplyWriter, longer_than};
 use store::{Limit, PastDeadline, Reading, Unfinished};
 
@@ -51,7 +52,7 @@ impl Data {
 
     /// Serves one connection's reads until its turn ends or its next read has to wait.
     fn serve_connection(&mut self, mut reads: VecDeque<WaitingRead>, bytes_left: &mut usize) {
-        let mut quantum_bytes = QUANTUM_BYTES;
+        let (mut quantum_bytes, mut served_count) = (QUANTUM_BYTES, 0);
         while let Some(mut read) = reads.pop_front() {
             let id = read.id.client_id;
             let Some(client) = self.clients.table.get(id) else { return };
@@ -87,6 +88,11 @@ impl Data {
                 reads.push_front(read);
                 return self.reads.confirmed.put_back(reads, wait);
             }
+            if served_count % PREFETCH_BATCH_SIZE == 0 && self.store.benefits_from_prefetch() {
+                let next = reads.iter().take(PREFETCH_BATCH_SIZE).filter_map(WaitingRead::command);
+                self.store.prefetch(next.map(|it| (mode.db, it.call().command)));
+            }
+            served_count += 1;
             if let Some(command) = self.blocking.join_queues(&self.store, read.id) {
                 read.request = ClientRequest::Command(command.clone());
             }

@@ -113,6 +113,8 @@ impl Transport {
         let State::Tls(session) = &mut *self.0.borrow_mut() else { return stream.try_write(bytes) };
         if session.encrypted_bytes == 0 {
             session.flush(stream)?;
+            // The caller bounds `bytes`. The default limit would split them into more system calls.
+            session.tls.set_buffer_limit(None);
             session.encrypted_bytes = session.tls.writer().write(bytes)?;
         }
         session.flush(stream)?;
