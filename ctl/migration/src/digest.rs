@@ -1,7 +1,9 @@
 //! The *digest* of a value: its hashes and timestamps. The migration uses digests to compare the
 //! source with the target, and to detect later changes on the source.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::hash::{BuildHasher, Hash};
+
+use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
 use crate::value::{Content, Deadline, Element, Scanned, Value};
 
@@ -32,7 +34,7 @@ struct TimedPart {
 }
 
 fn hash(value: impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+    Xxh3DefaultBuilder::new().hash_one(value)
 }
 
 fn hash_element(kind: Scanned, Element { name, value, .. }: &Element) -> u64 {

@@ -1,8 +1,6 @@
 //! The client side of the Redis protocol: encodes commands, and parses RESP2 and RESP3 replies.
 //! This module does no I/O.
 
-use std::fmt::Write;
-
 use bytes::{Buf, Bytes, BytesMut};
 
 /// Maximum nesting depth of arrays. Redis never sends deeper arrays.
@@ -64,11 +62,15 @@ pub struct InvalidReply(String);
 type Parsed<T> = Result<T, Option<InvalidReply>>;
 
 pub fn encode(out: &mut BytesMut, arguments: &[impl AsRef<[u8]>]) {
-    let expect = "writing to an in-memory buffer cannot fail";
-    write!(out, "*{}\r\n", arguments.len()).expect(expect);
+    let put_header = |out: &mut BytesMut, marker: &[u8], count: usize| {
+        out.extend_from_slice(marker);
+        out.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
+        out.extend_from_slice(b"\r\n");
+    };
+    put_header(out, b"*", arguments.len());
     for argument in arguments {
         let argument = argument.as_ref();
-        write!(out, "${}\r\n", argument.len()).expect(expect);
+        put_header(out, b"$", argument.len());
         out.extend_from_slice(argument);
         out.extend_from_slice(b"\r\n");
     }
