@@ -120,8 +120,9 @@ pub(crate) fn gateway_that_reaches_no_follower_lets_the_leader_confirm() {
 #[test]
 pub(crate) fn slow_followers_stop_delaying_reads() {
     let mut rig = rig();
-    for _ in 0..16 {
-        rig.delays_rounds = true;
+    // Every third round is quick.
+    for number in 0..48 {
+        rig.delays_rounds = number % 3 > 0;
         rig.send("GET k");
         (0..4).for_each(|_| _ = rig.step());
         rig.delays_rounds = false;

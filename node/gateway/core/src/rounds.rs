@@ -35,9 +35,10 @@ const RETRY_TICKS: u64 = 10;
 /// How long the leader confirms reads itself after the followers were too slow. They reply between
 /// their other work, whereas the leader's own rounds wait for no client and no command.
 const SLOW_PAUSE_TICKS: u64 = 100;
-/// The followers are too slow if this many rounds in a row end that long after the leader's reply.
+/// A round is slow if it ends `SLOW_US` after the leader's reply. The followers are too slow once
+/// such rounds outnumber the others by this much.
 const SLOW_COUNT_MAX: u32 = 16;
-const SLOW_US: u64 = 10_000;
+const SLOW_US: u64 = 5_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
@@ -218,7 +219,8 @@ impl Rounds {
             ended.push((*socket, outcome.unwrap_or(Outcome::Failed)));
         }
         if let Some(took_us) = shortest_us {
-            self.slow_count = if took_us < SLOW_US { 0 } else { self.slow_count + 1 };
+            let change = if took_us < SLOW_US { -1 } else { 1 };
+            self.slow_count = self.slow_count.saturating_add_signed(change);
         }
         if self.slow_count >= SLOW_COUNT_MAX {
             (self.slow_count, pause_ticks) = (0, SLOW_PAUSE_TICKS);
