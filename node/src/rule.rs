@@ -26,7 +26,7 @@ rules::names! {
     TrackerThatMissesWritesIsClosed,
     TrimStopsAtSecondSnapshot,
     LongReplayGetsSnapshot,
-    ExtraSnapshotTrimsNothing,
+    ExtraSnapshotKeepsLog,
     OfferedChecksumIsVerified,
     FailedSyncIsReported,
     KnownDisksSurviveRestart,

@@ -169,7 +169,7 @@ impl Snapshots {
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
         let unreadable = file::list_skipped(&*disk, newest);
-        let snapshots = Snapshots {
+        let mut snapshots = Snapshots {
             last_copy: LastCopy::load(&*disk),
             disk,
             tasks,
@@ -190,6 +190,7 @@ impl Snapshots {
             paused_until_us: BTreeMap::new(),
             failure: None,
         };
+        snapshots.schedule.last_regular = snapshots.newest_below();
         (snapshots, WorkerQueues { received, results })
     }
 
@@ -456,15 +457,12 @@ impl Snapshots {
         }
         self.submit(SnapshotTask::Forget { below });
         self.remove_old_snapshots();
-        if rule!(ExtraSnapshotTrimsNothing, is_extra) {
-            return;
-        }
-        let previous = self.schedule.last_regular.replace(below);
-        let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
-        let Some(second) = second.copied() else { return };
-        let second = previous
-            .filter(|_| rule!(TrimStopsAtSecondSnapshot, true))
-            .map_or(second, |it| it.min(second));
+        let wanted_from = match rule!(ExtraSnapshotKeepsLog, is_extra) {
+            true => self.schedule.start_of_long_tail(bytes, &consensus.replica),
+            false => std::mem::replace(&mut self.schedule.last_regular, below),
+        };
+        let Some(second) = self.kept.keys().rev().nth(1) else { return };
+        let second = rule!(TrimStopsAtSecondSnapshot, wanted_from.min(*second), instead_of = below);
         let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
         let (replica, output) = consensus.replica_mut();
         self.submit(SnapshotTask::Free(replica.trim(first_kept, output)));
@@ -545,8 +543,8 @@ impl Snapshots {
             }
             return;
         }
-        let is_extra = !is_due && self.schedule.last_regular.is_some();
-        if !is_extra {
+        let is_extra = !is_due;
+        if is_due {
             self.schedule.snapshot_begins(now.mono_us + RETRY_US);
         }
         self.schedule.replay_s = 0.0;

@@ -59,8 +59,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     TrackerThatMissesWritesIsClosed:
         tracking::tracker_keeps_no_old_value_if_a_snapshot_covers_the_write,
     TrimStopsAtSecondSnapshot: rules::corrupt_newest_snapshot_loses_no_slot,
-    LongReplayGetsSnapshot: rules::slow_entries_get_a_snapshot_that_trims_nothing,
-    ExtraSnapshotTrimsNothing: rules::slow_entries_get_a_snapshot_that_trims_nothing,
+    LongReplayGetsSnapshot: rules::slow_entries_get_a_snapshot_that_keeps_the_log,
+    ExtraSnapshotKeepsLog: rules::slow_entries_get_a_snapshot_that_keeps_the_log,
     OfferedChecksumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
     FailedSyncIsReported: rules::data_of_a_failed_sync_is_never_reported_as_durable,
     KnownDisksSurviveRestart: rules::stale_disk_is_recognized_after_a_restart,

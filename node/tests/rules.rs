@@ -18,11 +18,14 @@ use follower::{DUE_BYTES, Follower, OPTIONS, members};
 use journal::{Disk, Journal};
 use node::consensus::RestoredState;
 use node::disk::log_writer::{Append, Appender};
+use node::log::entry::Head;
 use node::peers::{DiskHistory, for_journal};
 use node::snapshot::{Done, Files, SnapshotTask, load_newest};
 use node::wire::{FileId, Hello, JournalRecord, Lane};
-use paxos::{Ballot, Configuration, NodeId, Position, Slot};
+use paxos::{Ballot, Configuration, Message, NodeId, Position, Slot};
 use store::{Applying, Store};
+
+use crate::exactly_once::order::{entry, name};
 
 /// PITFALLS 7: the log is trimmed only below the second newest snapshot. If the newest snapshot is
 /// corrupt, the older one and the log after it still contain everything.
@@ -47,7 +50,7 @@ pub(crate) fn corrupt_newest_snapshot_loses_no_slot() {
 
 /// Entries that are short but slow, such as calls of scripts, hardly grow the journal.
 #[test]
-pub(crate) fn slow_entries_get_a_snapshot_that_trims_nothing() {
+pub(crate) fn slow_entries_get_a_snapshot_that_keeps_the_log() {
     let mut follower = Follower::new();
     let learn = |follower: &mut Follower, slots, took_s| {
         follower.learn(slots);
@@ -64,10 +67,21 @@ pub(crate) fn slow_entries_get_a_snapshot_that_trims_nothing() {
     assert_eq!(learn(&mut follower, 31..41, 0.6), (Some(Slot(41)), untrimmed));
     assert_eq!(learn(&mut follower, 41..51, 2.5), (Some(Slot(51)), untrimmed));
 
-    // The journal's growth trims as far as it would without the two extra snapshots.
-    follower.learn(51..61);
+    follower = follower.restart();
+    assert_eq!(learn(&mut follower, 51..61, 2.5), (Some(Slot(61)), untrimmed));
+
+    // The journal's growth trims only up to the snapshot from which it was counted.
+    follower.learn(61..71);
     follower.take_snapshot();
-    assert_eq!(follower.node.replica.first_available(), Slot(21));
+    assert_eq!(follower.node.replica.first_available(), Slot(51));
+
+    // A log that is much larger than the data does not wait for that growth.
+    let flush = entry(Head { stamp_ms: 1, ..Head::default() }, name(3, 1, 70), "FLUSHALL");
+    follower.receive(Message::Chosen { first: Slot(71), values: vec![flush] });
+    follower.run_iteration();
+    let (newest, first_available) = learn(&mut follower, 72..73, 2.5);
+    assert_eq!(newest, Some(Slot(73)));
+    assert!((65..=71).contains(&first_available.0), "trimmed up to {first_available}");
     let state = follower.state();
     assert_eq!(follower.restart().state(), state);
 }

@@ -4,11 +4,11 @@
 //! as much as the journal does, regardless of the data size. On a small disk, they are due earlier.
 //!
 //! A few bytes of log, such as a script's name, can take long to apply. *Extra* snapshots bound the
-//! time that a restart spends on that. They do not trim the log, because a follower that is only
-//! seconds behind would then need a snapshot.
+//! time that a restart spends on that. They keep as much log as the regular ones would, because a
+//! follower that is only seconds behind must not need a snapshot.
 
 use journal::Disk;
-use paxos::Slot;
+use paxos::{Replica, Slot};
 
 /// An extra snapshot is due when the log since the last snapshot took this long to apply. With more
 /// data, it waits one second for each [`DATA_BYTES_PER_S`], which keeps its share of the work small.
@@ -51,9 +51,8 @@ pub(super) struct Schedule {
     applied_s: f64,
     /// Time spent applying the log since the last snapshot started.
     pub(super) replay_s: f64,
-    /// The last snapshot of this process that was not an extra one. The first one never is, or a node
-    /// that restarts often would never trim its log.
-    pub(super) last_regular: Option<Slot>,
+    /// The snapshot from which `grown_bytes` counts.
+    pub(super) last_regular: Slot,
 }
 
 impl Schedule {
@@ -72,6 +71,19 @@ impl Schedule {
 
     pub(super) fn is_replay_long(&self, sizes: Sizes) -> bool {
         self.replay_s >= REPLAY_S_MIN.max(sizes.data as f64 / DATA_BYTES_PER_S)
+    }
+
+    /// Returns the first slot that an extra snapshot of `file_bytes` must leave in the log. It cannot
+    /// keep everything: `grown_bytes` restarts with the process, so a regular one may never be due.
+    pub(super) fn start_of_long_tail(&self, file_bytes: u64, replica: &Replica) -> Slot {
+        let kept_bytes = 2 * self.every_bytes.max(file_bytes);
+        let (mut start, mut end) = (replica.first_available().0, replica.first_unchosen().0);
+        while start + 1 < end {
+            let middle = start.midpoint(end);
+            *(if replica.log_bytes(Slot(middle)) >= kept_bytes { &mut start } else { &mut end }) =
+                middle;
+        }
+        Slot(start)
     }
 
     pub(super) fn has_grown_enough(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
