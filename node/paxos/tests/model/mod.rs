@@ -53,12 +53,16 @@
 //! | paxos: hints and a power failure | 22 182 711 | 241 636 497 | 29 | 271 | exhausted |
 //! | paxos: three ballots | 8 176 998 | 61 473 368 | 29 | 40 | exhausted |
 //! | paxos: quorum reads | 73 361 | 451 374 | 20 | 1 | exhausted |
+//! | paxos: a gateway's read | 61 065 | 332 055 | 23 | 1 | exhausted |
+//! | paxos: a gateway's read, a power failure | 2 081 256 | 16 387 124 | 29 | 20 | exhausted |
 //! | membership: {1,2,3} to {1,2} | 839 272 | 5 167 656 | 32 | 3 | exhausted |
 //! | membership: {1,2,3} to {1,2}, a power failure | 3 551 335 | 31 287 573 | 33 | 30 | exhausted |
 //! | membership: {1,2} to {1,3,4} | 12 919 649 | 124 810 512 | 39 | 76 | exhausted |
 //! | membership: {1,2,3} to {1,4,5} | 381 219 | 3 622 751 | 35 | – | exhausted |
 //! | membership: {1,2,3} to {1,4,5}, two old voters propose | 25 877 771 | 291 135 053 | 36 | – | exhausted |
 //! | membership: {1,2,3} to {1,2,4} to {1,4} | 13 132 | 102 910 | 35 | 1 | exhausted |
+//! | membership: {1,2,3} to {1,2}, a gateway's read | 4 338 228 | 28 525 703 | 35 | 32 | exhausted |
+//! | membership: {1,2,3} to {1,4,5}, a gateway's read | 953 505 | 8 705 543 | 38 | 9 | exhausted |
 //! | leases | 72 330 | 503 248 | 25 | 1 | exhausted |
 //! | leases: two steps | 205 239 | 1 483 484 | 27 | 4 | exhausted |
 //! | leases: a power failure | 1 306 076 | 11 520 661 | 28 | 41 | exhausted |
