@@ -14,13 +14,18 @@ concurrency:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lints, quick, suite, faults]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/as-root
         with:
-          command: .ci/run
+          command: .ci/run ${{ matrix.part }}
+          cache: ${{ matrix.part }}
 
   dependencies:
     runs-on: ubuntu-24.04
