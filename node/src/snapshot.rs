@@ -442,7 +442,7 @@ impl Snapshots {
     }
 
     /// Registers a complete snapshot, then trims the log entries covered by the second newest
-    /// snapshot, except those that a lagging peer still needs.
+    /// snapshot, except those that the schedule keeps or a lagging peer still needs.
     fn register_snapshot(&mut self, below: Slot, bytes: u64, consensus: &mut Consensus) {
         let (store_version, is_extra) = match self.writing.take_if(|it| it.below == below) {
             Some(writing) => (Some(writing.store_version), writing.is_extra),

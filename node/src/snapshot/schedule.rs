@@ -45,7 +45,7 @@ pub(super) struct Schedule {
     /// If set, the next snapshot starts at this time even if the journal has not grown enough. Used
     /// after a failure, and when a peer or an administrator needs a snapshot.
     pub(super) retry_us: Option<u64>,
-    /// While the disk is full, the node writes extra snapshots, but none before this time.
+    /// While the disk is full, the node keeps writing snapshots, but none before this time.
     pub(super) full_again_us: u64,
     /// Time spent applying the log since the node started.
     applied_s: f64,
@@ -80,8 +80,11 @@ impl Schedule {
         let (mut start, mut end) = (replica.first_available().0, replica.first_unchosen().0);
         while start + 1 < end {
             let middle = start.midpoint(end);
-            *(if replica.log_bytes(Slot(middle)) >= kept_bytes { &mut start } else { &mut end }) =
-                middle;
+            if replica.log_bytes(Slot(middle)) >= kept_bytes {
+                start = middle;
+            } else {
+                end = middle;
+            }
         }
         Slot(start)
     }
